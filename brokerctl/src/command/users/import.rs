@@ -2,14 +2,16 @@
 //! the first row is written. Errors give their location, but never the text there, which may be a password.
 
 mod archive;
+mod archive_names;
+mod ban_plan;
 mod dynsec;
 mod emqx;
 mod emqx4;
-mod existing_bans;
 mod options;
 pub(super) mod parsed;
 mod passwords;
 mod plain;
+mod problems;
 pub(super) mod upload;
 
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Imports the archive of `emqx ctl data export`, a few thousand rows at a time. Bans and rules come before the users, so
 //! that they apply from the first login.
 //!
-//! Nobody can edit an archive, so a user that the broker refuses is left out and listed. A refused rule stops the import,
-//! because it may be a denial.
+//! Nobody can edit an archive, so a user that the broker refuses is left out and listed. A refused rule or ban stops the
+//! import, because a client would gain a permission.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -12,13 +12,15 @@ use proto::admin::node_question::Question;
 use proto::admin::{BanOrder, Told};
 use serde::Serialize;
 
-use super::existing_bans::ExistingBans;
+use super::archive_names::{ArchiveNames, Stored};
+use super::ban_plan::{BanPlan, BanStep};
 use super::options::{Import, ImportJson, NameKind, Part};
 use super::parsed::ImportEntry;
+use super::problems::Problems;
 use super::upload::{MAX_LISTED, UploadResult, upload_all};
 use super::{emqx, plain};
 use crate::api::{Api, ensure_replicated};
-use crate::command::migrate::emqx::archive::Ban;
+use crate::command::identities;
 use crate::command::migrate::emqx::archive::import::{HashSetting, Source};
 use crate::command::names::require_groups;
 use crate::command::users::changes::failed_nodes;
@@ -31,8 +33,8 @@ const CHUNK_BYTES: usize = 4 << 20;
 const ROWS_PER_PROGRESS_LINE: usize = 20_000;
 /// Reading an archive of this size takes about a second.
 const LARGE_FILE: u64 = 8 << 20;
-/// The broker's limit, in bytes.
-const MAX_REASON: usize = 256;
+const MISSING_BANS: &str = "clients that EMQX bans could log in. Ban them in another way. Then import the other bans with \
+                            --only bans, and the rest with --only users,rules";
 const UNSUPPORTED_HASH: &str = "has password hashes that brokerd does not accept, such as MD5, SHA-1 or hashes without \
                                 a salt: import a file with the passwords, and the rest with --only bans,rules";
 
@@ -42,34 +44,8 @@ struct ArchiveJson {
     users: ImportJson,
     rules: usize,
     bans: usize,
-    /// Number of users, bans and lists of rules that are left out or became stricter.
+    /// Number of users, bans and lists of rules that are left out, became stricter, or are no longer in the archive.
     problems: usize,
-}
-
-/// Keeps the first lines, and counts all.
-#[derive(Default)]
-struct Problems {
-    first: Vec<String>,
-    count: usize,
-}
-
-impl Problems {
-    fn add(&mut self, line: String) {
-        self.count += 1;
-        if self.first.len() < MAX_LISTED {
-            self.first.push(line);
-        }
-    }
-
-    fn print(&self, err: &mut dyn Write) -> Result<(), Failure> {
-        for line in &self.first {
-            writeln!(err, "{}", printable(line))?;
-        }
-        if self.count > self.first.len() {
-            writeln!(err, "and {} more", self.count - self.first.len())?;
-        }
-        Ok(())
-    }
 }
 
 #[derive(Default)]
@@ -141,10 +117,13 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
         importer.import_rules(true).await?;
     }
     if wants(Part::Bans) && source.survey.bans + source.survey.pattern_bans > 0 {
-        importer.import_bans().await?;
+        importer.import_bans(has_users || has_rules).await?;
     }
     if has_rules && !options.dry_run {
         importer.import_rules(false).await?;
+    }
+    if options.replace && (has_users || has_rules) {
+        importer.review_stored(has_users, has_rules).await?;
     }
     if has_users {
         importer.import_users(hash).await?;
@@ -163,7 +142,7 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
 
 fn superuser_note(options: &Import, source: &Source) -> Option<String> {
     let count = source.survey.chains.get(&source.chain)?.superuser_count;
-    let what = "rules apply to superusers here. `migrate emqx` writes a rule for each, or see --superusers";
+    let what = "rules apply to those that `authz.superusers` does not name. `migrate emqx` sets that key";
     (count > 0 && options.superusers.is_none()).then(|| format!("{}: {what}", pluralize(count, "superuser")))
 }
 
@@ -227,30 +206,64 @@ impl Importer<'_> {
         if mistakes.count == 0 { Ok(()) } else { Err(self.stop(&mistakes, is_trial, remedy)) }
     }
 
-    async fn import_bans(&mut self) -> Result<(), Failure> {
-        let (mut bans, existing) = (self.source.bans(), ExistingBans::read(&mut self.api).await?);
-        while let Some((place, Ban { subject, reason, until })) = bans.next().await? {
-            let Some((kind, who)) = subject else {
-                self.problems.add(format!("{place}: left out: brokerd cannot ban by a regular expression"));
-                continue;
+    /// With `admits_clients`, the import goes on to store users or rules. A missing ban would let its client use them,
+    /// so it stops the import.
+    async fn import_bans(&mut self, admits_clients: bool) -> Result<(), Failure> {
+        let plan = BanPlan::read(&mut self.api, &self.options.whose.tenant).await?;
+        if admits_clients {
+            let impossible = plan.impossible(self.source.bans()).await?;
+            if impossible.count > 0 {
+                return Err(self.stop(&impossible, true, MISSING_BANS));
+            }
+        }
+        let (mut bans, mut missing) = (self.source.bans(), Problems::default());
+        while let Some((place, ban)) = bans.next().await? {
+            let refusal = match plan.step(ban) {
+                BanStep::Store(order) => self.ban(order).await?,
+                BanStep::Exists => None,
+                BanStep::Impossible(why) => Some(why),
             };
-            let mut reason: String = reason.replace(|c: char| c.is_control() || files::is_hidden(c), " ");
-            reason.truncate(reason.floor_char_boundary(MAX_REASON));
-            let tenant = self.options.whose.tenant.clone();
-            if kind == "ip" && !tenant.is_empty() {
-                let remedy = format!("To ban it for all, run `brokerctl banned add ip {who}`");
-                self.problems.add(format!("{place}: left out: an address cannot be banned for one tenant. {remedy}"));
+            if let Some(why) = refusal {
+                if admits_clients { &mut missing } else { &mut self.problems }.add(format!("{place}: left out: {why}"));
                 continue;
             }
-            let order =
-                BanOrder { kind: kind.into(), who, until, reason, tenant, is_sure: true, ..BanOrder::default() };
-            let refusal = if existing.outlast(&order) { None } else { self.ban(order).await? };
-            match refusal {
-                Some(why) => self.problems.add(format!("{place}: left out: {why}")),
-                None => self.bans += 1,
-            }
-            if self.bans > 0 && self.bans.is_multiple_of(1000) {
+            self.bans += 1;
+            if self.bans.is_multiple_of(1000) {
                 writeln!(self.err, "{} of {} bans", self.bans, self.source.survey.bans)?;
+            }
+        }
+        if missing.count == 0 { Ok(()) } else { Err(self.stop(&missing, false, MISSING_BANS)) }
+    }
+
+    /// Makes `--replace` take away what EMQX no longer has, or list it.
+    async fn review_stored(&mut self, has_users: bool, has_rules: bool) -> Result<(), Failure> {
+        writeln!(self.err, "comparing the user database with the archive")?;
+        let names = ArchiveNames::read(self.source, has_rules).await?;
+        let tenant = &self.options.whose.tenant;
+        let lists = if tenant.is_empty() { &["client", "user", "all"][..] } else { &["user"] };
+        let kinds = lists.iter().filter(|_| has_rules).chain(has_users.then_some(&"identity"));
+        for kind in kinds {
+            let mut question = identities::first_page_query(kind, tenant);
+            loop {
+                let page = identities::page(&mut self.api, question.clone()).await?;
+                let mut cleared = Vec::new();
+                for row in page.rows {
+                    match names.compare(kind, &row) {
+                        Stored::Current => {}
+                        Stored::Replaced => cleared.push(ImportEntry::with_rules(row.name.clone(), &row.name, vec![])),
+                        Stored::Unknown(why) => self.problems.add(why),
+                    }
+                }
+                let mut mistakes = Problems::default();
+                let result = self.upload(&cleared, kind, self.options.dry_run).await?;
+                result.errors.into_values().for_each(|why| mistakes.add(why));
+                if mistakes.count > 0 {
+                    return Err(self.stop(&mistakes, false, "the broker has kept earlier rules. Repeat the import"));
+                }
+                if page.next.is_empty() {
+                    break;
+                }
+                question.after = page.next;
             }
         }
         Ok(())

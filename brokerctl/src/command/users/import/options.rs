@@ -28,7 +28,8 @@ pub(crate) struct Import {
     #[arg(long, value_enum, default_value = "name")]
     pub(super) by: NameKind,
     /// Replace existing users, and revoke their previous credentials. Disabled users stay disabled.
-    /// A repeated import changes nothing, except that plain-text passwords are hashed again
+    /// A repeated import changes nothing, except that plain-text passwords are hashed again. With
+    /// EMQX's archive, the users and rules that it lacks are kept and listed
     #[arg(long)]
     pub(super) replace: bool,
     #[command(flatten)]
