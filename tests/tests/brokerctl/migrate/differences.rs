@@ -62,8 +62,15 @@ async fn variable_of_compose_is_named_where_it_matters() {
 async fn external_variables_close_the_listeners() {
     let open = "      EMQX_LISTENERS__TCP__DEFAULT__ENABLE_AUTHN: \"false\"\n";
     let broker = "services:\n  a:\n    image: emqx\n    environment:\n      EMQX_HOST: a\n";
+    let published = format!("{broker}    ports: [\"1883:1883\"]\n");
+    let app = "  b:\n    build: .\n    env_file: x\n";
     for (text, line) in [
-        (&*format!("{broker}  app:\n    build: .\n    env_file: x\n    environment:\n      EMQX_HOST: b"), None),
+        (&*format!("{published}{app}    environment:\n      EMQX_HOST: b"), None),
+        (&format!("{broker}    ports:\n    - target: 1883\n      published: \"1883\"\n{app}"), None),
+        (&format!("{broker}{app}"), Some(8)),
+        (&format!("{broker}    ports: [\"11883:1883\"]\n{app}"), Some(9)),
+        (&format!("{published}{app}    ports:\n    - 127.0.0.1:8883:8883/tcp"), Some(9)),
+        (&format!("{broker}  b:\n    image: own\n    volumes:\n    - ./etc:/opt/emqx/etc"), Some(6)),
         (&format!("{broker}  b:\n    image: own\n    environment:\n{open}"), Some(6)),
         (&format!("{broker}  b:\n    build: ./emqx\n    env_file: x"), Some(8)),
         ("services:\n  a:\n    env_file: auth.env\n    environment:\n      EMQX_NAME: x", Some(3)),

@@ -47,6 +47,11 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
             gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
         } else if key == "image" && is_emqx(value) && parents.first().is_some_and(|it| it.key == "services") {
             services.entry(service).or_default();
+        } else if let [top, service, ..] = &parents[..]
+            && top.key == "services"
+            && mounts_emqx_config(text)
+        {
+            services.entry(service.line).or_default();
         }
         if text.contains(':') && (value.is_empty() || value.starts_with('&')) {
             parents.push(YamlParent { line, indent, key, has_anchor: !value.is_empty() });
@@ -63,14 +68,17 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
 pub(super) fn without_other_services(text: &str) -> String {
     let mut lines: Vec<&str> = text.lines().collect();
     let services = compose_services(&lines);
-    let runs_emqx = |service: &Range<usize>| {
-        lines[service.clone()].iter().map(|line| yaml_entry(line.trim())).any(|it| it.0 == "image" && is_emqx(it.1))
-    };
-    if !services.iter().any(runs_emqx) {
+    let brokers: Vec<_> =
+        services.iter().map(|service| &lines[service.clone()]).filter(|it| has_emqx_image(it)).collect();
+    if brokers.is_empty() {
         return text.to_owned();
     }
+    // A service with its own image and hidden variables may be the real broker, beside one for tests.
+    let is_broker_known = brokers.iter().any(|service| publishes_mqtt_port(service));
     for service in services {
-        if is_other_program(&lines[service.clone()]) {
+        let own = &lines[service.clone()];
+        let may_be_broker = has_hidden_variables(own) && (!is_broker_known || publishes_mqtt_port(own));
+        if is_other_program(own) && !may_be_broker {
             lines[service].fill("");
         }
     }
@@ -101,7 +109,32 @@ fn compose_services(lines: &[&str]) -> Vec<Range<usize>> {
     services
 }
 
-/// Whether a service names its own image or build, and neither EMQX nor one of its settings.
+fn has_emqx_image(service: &[&str]) -> bool {
+    service.iter().map(|line| yaml_entry(line.trim())).any(|(key, value)| key == "image" && is_emqx(value))
+}
+
+fn has_hidden_variables(service: &[&str]) -> bool {
+    service
+        .iter()
+        .map(|line| line.trim())
+        .any(|line| names_env_source(line, yaml_entry(line).0) || has_yaml_alias(line))
+}
+
+/// Whether devices reach this service on a standard port of the host, as with `"1883:1883"` or `published: 8883`.
+fn publishes_mqtt_port(service: &[&str]) -> bool {
+    let is_standard = |port: &str| matches!(port.trim_matches(['"', '\'']), "1883" | "8883");
+    let is_mapping = |word: &str| word.rsplit(':').nth(1).is_some_and(is_standard);
+    service.iter().map(|line| line.trim()).filter(|line| !line.starts_with('#')).any(|line| {
+        let (key, value) = yaml_entry(line);
+        key == "published" && is_standard(value) || line.split([' ', '[', ',']).any(is_mapping)
+    })
+}
+
+fn mounts_emqx_config(line: &str) -> bool {
+    !line.starts_with('#') && line.contains("/opt/emqx/etc")
+}
+
+/// Whether a service names its own image or build, and neither EMQX nor one of its settings or files.
 fn is_other_program(service: &[&str]) -> bool {
     let entries = || service.iter().map(|line| yaml_entry(line.trim()));
     let has_program = entries().any(|(key, _)| matches!(key, "image" | "build"));
@@ -109,7 +142,7 @@ fn is_other_program(service: &[&str]) -> bool {
     let names_emqx = entries().enumerate().any(|(at, (key, _))| is_program(at, key) && service[at].contains("emqx"));
     let has_setting =
         service.iter().filter_map(|line| parse_assignment(line.trim())).any(|it| is_setting(&it.0, &it.1));
-    has_program && !names_emqx && !has_setting
+    has_program && !names_emqx && !has_setting && !service.iter().any(|line| mounts_emqx_config(line.trim()))
 }
 
 /// The key and the value of a line of YAML, without a comment.
