@@ -1,6 +1,6 @@
 //! The settings that [`super::Config`] lacks. Programs construct that type, so a new field would break them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub struct Extensions {
     pub strict: bool,
     /// Whether a hexadecimal hash from a database must be in lower case.
     pub lower_case_hashes: bool,
+    /// The users to whom no access rule applies.
+    pub superusers: BTreeSet<String>,
     /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
     pub sys_client_events: bool,
     /// `None` for the default.
@@ -98,6 +100,7 @@ impl Extensions {
             certificate_ignores_username,
             strict,
             lower_case_hashes,
+            superusers,
             sys_client_events,
             connection_log_bytes,
             jwt_refresh_interval,
@@ -120,6 +123,7 @@ impl Extensions {
             (jwt_refresh_interval.is_some(), &["auth.jwt.refresh_interval"]),
             (*strict, &["auth.strict"]),
             (*lower_case_hashes, &["auth.lower_case_hashes"]),
+            (!superusers.is_empty(), &["authz.superusers"]),
             (*sys_client_events, &["sys.client_events"]),
             (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
@@ -155,6 +159,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
         strict: r.boolean("auth.strict", false),
         lower_case_hashes: r.boolean("auth.lower_case_hashes", false),
+        superusers: read_superusers(r),
         sys_client_events: r.boolean("sys.client_events", false),
         connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),
@@ -164,6 +169,12 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
     };
     check_attributes(r, config, &extensions);
     extensions
+}
+
+fn read_superusers(r: &mut Reader) -> BTreeSet<String> {
+    // The full name of a tenant's user has a control character.
+    let name = |text: &str| (!text.is_empty() && !text.contains(char::is_control)).then(|| text.to_owned());
+    r.list("authz.superusers", "a list of user names, as in [\"backend\"]", name).into_iter().collect()
 }
 
 fn read_jwt_refresh_interval(r: &mut Reader) -> Option<Duration> {

@@ -49,7 +49,12 @@ impl Section {
 
     /// Whether a value contains this placeholder.
     pub(super) fn uses(&self, placeholder: &str) -> bool {
-        self.keys.iter().any(|(_, setting)| matches!(setting, Setting::Toml(toml) if toml.contains(placeholder)))
+        self.keys.iter().any(|(key, _)| self.key_uses(key, placeholder))
+    }
+
+    pub(super) fn key_uses(&self, key: &str, placeholder: &str) -> bool {
+        let mut settings = self.keys.iter().filter(|(name, _)| *name == key);
+        settings.any(|(_, setting)| matches!(setting, Setting::Toml(toml) if toml.contains(placeholder)))
     }
 
     pub(super) fn is_authenticator(&self) -> bool {
@@ -58,7 +63,7 @@ impl Section {
 
     /// Whether `auth.strict` changes what this section allows.
     pub(super) fn has_tolerances(&self) -> bool {
-        self.table == "authz" || self.table == "auth" && matches!(&*self.name, "http" | "jwt")
+        matches!(self.table, "auth" | "authz")
     }
 
     fn singular_table_name(&self) -> &str {

@@ -47,6 +47,8 @@ pub(super) enum Decision<'r> {
     NoRules,
     /// The client's login grants access, with `authz.trust_login`.
     Login,
+    /// The user is in `authz.superusers`.
+    Superuser,
     /// This rule decided. Without an owner, it belongs to the ACL file.
     Matched(Option<&'r RuleOwner>, &'r Rule),
     External {
@@ -66,7 +68,7 @@ impl Decision<'_> {
             Self::External { answer: AuthzReply::Failed(_) | AuthzReply::Unclear(_), .. } => return Verdict::Failed,
             Self::Unknown(..) => return Verdict::Unknown,
             Self::System => false,
-            Self::NoRules | Self::Login => true,
+            Self::NoRules | Self::Login | Self::Superuser => true,
             Self::Matched(_, rule) => rule.allows(),
             Self::External { is_allowed, .. } | Self::Unmatched { is_allowed } => *is_allowed,
         };
@@ -257,6 +259,9 @@ impl Policy {
             return say(Decision::Unmatched { is_allowed: false });
         }
         let user = identity.principal.full_name();
+        if user.is_some_and(|name| self.extensions().superusers.contains(name)) {
+            return say(Decision::Superuser);
+        }
         let subject = Subject { client_id, user, ip: identity.ip(), identity: Some(identity) };
         let mut has_rules = self.acl.is_some() || self.permissions.has_backends;
         for source in &self.permissions.order {

@@ -84,6 +84,7 @@ impl Policy {
         all.add("authz.no_match", &authz.no_match);
         all.add("authz.trust_login", &authz.trust_login);
         all.add("authz.trust_username", &authz.trust_username);
+        all.add("authz.superusers", &self.extensions().superusers);
         all.add("authz.include_mountpoint", &self.extensions().include_mountpoint);
         all.add("sparkplug.aware", &self.extensions().sparkplug_aware);
         for kind in BackendKind::ALL {
@@ -181,6 +182,7 @@ mod tests {
             ("authz.http.url=http://127.0.0.1:1/other", "authz.http"),
             ("auth.http.on_down=cached", "auth.http"),
             ("authz.redis.query=HGETALL acl:${username}", "authz.redis"),
+            ("authz.superusers=root", "authz.superusers"),
             ("listeners.tcp.a.mountpoint=u/${username}/", "listeners.tcp.a.mountpoint"),
             ("listeners.tcp.b.bind=127.0.0.2:0;listeners.tcp.b.allow_anonymous=true", "listeners.*.allow_anonymous"),
         ] {
@@ -199,6 +201,7 @@ mod tests {
         for key in ["auth.strict", "auth.lower_case_hashes"] {
             assert_eq!(all.remove(key).unwrap(), digest_of(["false"]));
         }
+        assert_eq!(all.remove("authz.superusers").unwrap(), digest_of(["{}"]));
         assert_eq!(digest_of(all.values())[..4], [68, 249, 134, 221]);
     }
 }

@@ -145,6 +145,7 @@ fn explain(decided: &Decision<'_>, no_match: NoMatch) -> AuthzExplanation {
         Decision::System => "only nodes can publish below `$SYS` and `$presence`, or use `$rule`",
         Decision::NoRules => "no rules exist: `auth.acl_file` and `auth.identities` are not set",
         Decision::Login => "the login of the client allows it",
+        Decision::Superuser => "the user is in `authz.superusers`",
         Decision::Unknown(..) => "was not asked",
         Decision::External { answer: AuthzReply::Failed(why) | AuthzReply::Unclear(why), .. } => {
             explained.notes.push(format!("that is because of an error: {why}"));

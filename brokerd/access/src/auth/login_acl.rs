@@ -41,6 +41,7 @@ pub(super) const BAD_RULE: &str =
 const UNKNOWN_FIELD: &str = "a rule of its `acl` has an unknown field, which may restrict it";
 const BAD_CONDITION: &str =
     "a rule of its `acl` has a `qos` that is not 0, 1 or 2, or a `retain` that is not true, false or all";
+const SPACED_QOS: &str = "a rule of its `acl` has a space in `qos`, which `auth.strict` refuses";
 const BAD_TOPIC: &str = "a topic of its `acl` is not a topic filter, or has an unknown placeholder";
 
 impl LoginAcl {
@@ -133,7 +134,7 @@ fn convert_rule(rule: &Value, is_strict: bool) -> Result<Vec<Line>, &'static str
     };
     let condition = Condition::parse(rule.get("qos"), rule.get("retain")).ok_or(BAD_CONDITION)?;
     if is_strict && rule.get("qos").is_some_and(|qos| qos.to_string().contains(' ')) {
-        return Err(BAD_CONDITION);
+        return Err(SPACED_QOS);
     }
     let topics: Vec<&str> = match (rule.get("topic"), rule.get("topics")) {
         (Some(Value::String(one)), None) => vec![one],

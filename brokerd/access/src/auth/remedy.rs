@@ -71,7 +71,7 @@ impl Policy {
                 "Only the broker may publish below `$sparkplug/certificates`: change the client.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
-            Decision::System | Decision::NoRules | Decision::Login => Remedy::new(
+            Decision::System | Decision::NoRules | Decision::Login | Decision::Superuser => Remedy::new(
                 "Only the broker may publish below `$SYS` and `$presence`, or use `$rule`: change the client.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),

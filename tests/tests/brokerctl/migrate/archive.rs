@@ -36,6 +36,8 @@ const BANS: &str = r#"{emqx_banned, [
   {{username, <<"bob">>}, <<"admin">>, <<>>, 1700000000, 1700000060},
   {{peerhost, {127, 9, 9, 9}}, <<"admin">>, <<>>, 1700000000, infinity}]},
   {emqx_banned_rules, [{{peerhost_net, {{127, 8, 0, 0}, {127, 8, 255, 255}, 16}}, <<>>, <<>>, 1700000000, infinity}]}"#;
+const PATTERN_BAN: &str =
+    r#"{emqx_banned_rules, [{{clientid_re, {element(2, re:compile("a.*")), <<"a.*">>}}, <<>>, <<>>, 1, infinity}]}"#;
 
 /// A record of `emqx_authn_mnesia` for the password `word`.
 fn user(chain: &str, name: &str, is_superuser: bool) -> String {
@@ -163,12 +165,34 @@ async fn import_into_a_tenant_stores_nothing_that_cannot_belong_to_it() {
     let _brokerd = start_empty(dir.path(), address).await;
     let refused = shell(dir.path(), &format!("{IMPORT} --tenant acme")).await;
     assert!(refused.code == 1 && refused.stderr.contains("have no tenant"), "{refused:?}");
-    assert_eq!(shell(dir.path(), "brokerctl users list --tenant acme").await.code, 4, "the tenant has no user");
-    let imported = shell(dir.path(), &format!("{IMPORT} --tenant acme --only users,bans")).await;
-    assert!(imported.code == 8 && imported.stderr.contains("banned add ip 127.9.9.9"), "{imported:?}");
+    let import = format!("{IMPORT} --tenant acme --only users,bans");
+    for address in ["127.8.0.0/16", "127.9.9.9"] {
+        let refused = shell(dir.path(), &import).await;
+        assert!(refused.code == 1 && refused.stderr.contains(&format!("banned add ip {address}")), "{refused:?}");
+        assert_eq!(shell(dir.path(), "brokerctl users list --tenant acme").await.code, 4, "the tenant has no user");
+        shell(dir.path(), &format!("brokerctl -o json banned add ip {address} --yes")).await.ok();
+    }
+    assert_eq!(shell(dir.path(), &import).await.ok()["imported"], 4);
     let bans = shell(dir.path(), "brokerctl -o json banned list --sort who").await.ok();
     let bans = Vec::from_iter(bans.as_array().unwrap().iter().map(|ban| json!([ban["who"], ban["tenant"]])));
-    assert_eq!(json!(bans), json!([["eve", "acme"], ["stolen", "acme"]]));
+    assert_eq!(json!(bans), json!([["127.8.0.0/16", ""], ["127.9.9.9", ""], ["eve", "acme"], ["stolen", "acme"]]));
+}
+
+#[tokio::test]
+async fn no_user_is_imported_without_its_ban() {
+    let too_long = r#"{emqx_banned, [{{clientid, binary:copy(<<"a">>, 2000)}, <<>>, <<>>, 1, infinity}]}"#;
+    for bans in [PATTERN_BAN, too_long] {
+        let (dir, address) = (export(AUTHENTICATION, &format!("{}, {bans}", users())).await, ports::free());
+        let _brokerd = start_empty(dir.path(), address).await;
+        for (flags, exit_code, connack) in [("", 1, 0x86), ("--only bans", 8, 0x86), ("--only users,rules", 0, 0)] {
+            let imported = shell(dir.path(), &format!("{IMPORT} {flags}")).await;
+            assert_eq!(
+                (imported.code, login_code(address, "a1", "ann", "word").await),
+                (exit_code, connack),
+                "{imported:?}"
+            );
+        }
+    }
 }
 
 #[tokio::test]
@@ -204,6 +228,48 @@ async fn empty_list_replaces_earlier_rules() {
 }
 
 #[tokio::test]
+async fn replace_clears_or_lists_what_the_archive_lacks() {
+    let config = format!("{AUTHENTICATION}{AUTHORIZATION}");
+    let (dir, address) = (export(&config, &format!("{}, {RULES}", users())).await, ports::free());
+    let later = export(&config, &format!("{}, {{emqx_acl, []}}", users().replace("eve", "zoe"))).await;
+    let _brokerd = start_empty(dir.path(), address).await;
+    shell(dir.path(), IMPORT).await.ok();
+    shell(dir.path(), &format!("{IMPORT} --replace")).await.ok();
+    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
+    shell(dir.path(), &format!("{IMPORT} --replace --dry-run")).await;
+    assert_eq!(allowed_topics(address, "c", "bob").await, ["by/bob", "local"]);
+
+    let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;
+    assert_eq!(allowed_topics(address, "c", "bob").await, ["by/bob"]);
+    let remedies =
+        Vec::from_iter(replaced.stderr.lines().filter_map(|it| it.split_once("To remove: `")?.1.strip_suffix('`')));
+    assert_eq!((replaced.code, remedies.len()), (8, 3), "the rules of c1 and of all, and eve: {replaced:?}");
+    for remedy in remedies {
+        assert_eq!(shell(dir.path(), remedy).await.code, 0, "{remedy}");
+    }
+    shell(dir.path(), &format!("{IMPORT} --replace")).await.ok();
+    assert!(allowed_topics(address, "c", "bob").await.is_empty());
+}
+
+#[tokio::test]
+async fn superuser_is_exempt_only_if_a_login_proves_its_name() {
+    let by_id = AUTHENTICATION.replace("mechanism", "user_id_type = clientid, mechanism");
+    let open = format!("{AUTHENTICATION}listeners.ws.open {{bind = \"{}\", enable_authn = false}}\n", ports::free());
+    for (logins, (id, name), topics) in
+        [(&by_id, ("root", "ann"), 5), (&by_id, ("ann", "root"), 2), (&open, ("c", "root"), 2)]
+    {
+        let address = ports::free();
+        let config = format!("{}{logins}{AUTHORIZATION}", one_listener(address));
+        let dir = export(&config, &format!("{}, {{emqx_acl, []}}", users())).await;
+        let migrated = shell(dir.path(), MIGRATE).await;
+        assert_eq!(lost_settings(&migrated).concat().contains("apply to 1 superuser"), *logins == open, "{migrated:?}");
+        let _brokerd = start(dir.path()).await;
+        assert_eq!(shell(dir.path(), &recommended_command(&migrated)).await.code, 0);
+        assert_eq!(allowed_topics(address, id, name).await.len(), topics, "{id} {name} {logins}");
+    }
+}
+
+#[tokio::test]
 async fn device_known_by_its_id_may_send_the_name_of_another() {
     let (dir, address) = (export(AUTHENTICATION, &users()).await, ports::free());
     let _brokerd = start_empty(dir.path(), address).await;
@@ -233,7 +299,8 @@ async fn import_alone_stores_rules_and_skips_refused_user() {
 #[tokio::test]
 async fn rules_beyond_acl_file_are_imported_and_apply_first() {
     let address = ports::free();
-    let many = r##"{emqx_acl, [{{1, <<"bob">>}, [{deny, all, <<"#">>}]}, {{1, <<"ann">>}, [{allow, all, <<"local">>}]}
+    let many = r##"{emqx_acl, [{{1, <<"bob">>}, [{deny, all, <<"#">>}]}, {{1, <<"ann">>}, [{allow, all, <<"local">>}]},
+        {{2, <<"c4">>}, [{deny, all, <<"local">>}]}, {{1, <<"root">>}, [{deny, all, <<"by/ann">>}]}, {0, [{deny, all, <<"by/#">>}]}
         | [{{2, integer_to_binary(N)}, lists:duplicate(100, {allow, publish, <<"t">>})} || N <- lists:seq(1, 1000)]]}"##;
     let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(address));
     let dir = export(&config, &format!("{}, {many}", users())).await;
@@ -242,6 +309,7 @@ async fn rules_beyond_acl_file_are_imported_and_apply_first() {
     assert_eq!(shell(dir.path(), &recommended_command(&migrated)).await.code, 0);
     assert_eq!(allowed_topics(address, "c1", "ann").await, ["local", "open/a", "open/secret"]);
     assert!(allowed_topics(address, "c2", "bob").await.is_empty());
+    assert_eq!(allowed_topics(address, "c4", "root").await.len(), 5, "no rule applies to a superuser");
     let mut client = Raw::connect(address, &Connect::v5("c3").login("bob", "word")).await;
     assert_eq!(client.subscribe("$SYS/#", 0).await, DENIED);
 }
@@ -249,8 +317,7 @@ async fn rules_beyond_acl_file_are_imported_and_apply_first() {
 #[tokio::test]
 async fn unknown_restrictions_fail_closed() {
     let config = format!("{AUTHENTICATION}{AUTHORIZATION}");
-    let pattern = r#"{emqx_banned_rules, [{{clientid_re, {element(2, re:compile("a.*")), <<"a.*">>}}, <<>>, <<>>, 1, infinity}]}"#;
-    let dir = export(&config, pattern).await;
+    let dir = export(&config, PATTERN_BAN).await;
     assert!(lost_settings(&shell(dir.path(), MIGRATE).await).concat().contains("regular expression"));
     assert!(!has_open_listeners(dir.path()));
 

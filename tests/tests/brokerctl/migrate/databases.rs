@@ -18,7 +18,7 @@ async fn migrate(server: &Server, address: SocketAddr, version: u8) -> TempDir {
     let config = format!(
         "{}authentication = [{{mechanism = password_based, backend = mysql, {database}, query_timeout = 1m,
            password_hash_algorithm {{name = md5, salt_position = disable}},
-           query = \"SELECT password_hash FROM people WHERE name = ${{username}}\"}}]
+           query = \"SELECT password_hash, name AS attr_site FROM people WHERE name = ${{username}}\"}}]
          authorization {{no_match = deny, sources = [{{type = mysql, {database}, query_timeout = 1m,
            query = \"SELECT permission, action, topic, qos FROM rules WHERE client = ${{clientid}}\"}}]}}",
         one_listener(address)
@@ -68,6 +68,7 @@ async fn rule_that_emqx_does_not_apply_allows_nothing() {
         ("'allow', 'all', 'a/%u', NULL", "a/ann", false),
         ("'allow', 'all', 'a/%u', NULL", "a/%u", true),
         ("'allow', 'all', 'a/${peerhost}', NULL", "a/127.0.0.1", false),
+        ("'allow', 'all', 'a/${client_attrs.site}', NULL", "a/ann", false),
         ("'ALLOW', 'all', 'a', NULL", "a", false),
         ("'allow', 'Publish', 'a', NULL", "a", false),
         ("'allow', 'pubsub', 'a', NULL", "a", false),

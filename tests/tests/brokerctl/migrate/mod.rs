@@ -12,6 +12,7 @@ mod mosquitto;
 mod mountpoints;
 mod properties;
 mod proxies;
+mod releases;
 mod tokens;
 
 use std::fs::File;

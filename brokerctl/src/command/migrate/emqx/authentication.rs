@@ -190,6 +190,22 @@ impl<'a> Authentication<'a> {
         self.jwt.is_some() || !self.backends.is_empty()
     }
 
+    pub(super) fn backends(&self) -> &[Section] {
+        &self.backends
+    }
+
+    pub(super) fn has_source(&self, source: &str) -> bool {
+        self.origins.contains_key(source)
+    }
+
+    /// Whether a chain asks an HTTP service after an authenticator that compares passwords.
+    pub(super) fn has_http_after_database(&self) -> bool {
+        self.own.values().chain([&self.global]).any(|chain| {
+            let http = chain.sources.iter().position(|source| *source == Kind::Http.name());
+            chain.sources[..http.unwrap_or(0)].iter().any(|source| *source != jwt::NAME)
+        })
+    }
+
     /// Whether every client logs in as a user of the built-in database, so that none connects before their import.
     pub(super) fn has_only_database_users(&self) -> bool {
         let has_login = |(_, _, node): (_, _, &Node)| !node.has_text_at("enable_authn", "false");

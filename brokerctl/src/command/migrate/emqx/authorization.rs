@@ -18,6 +18,7 @@ use super::sources::resolve;
 use super::subjects::InstallationFacts;
 use super::term::Term;
 use super::values::{clamped_duration, number};
+use crate::text::pluralize;
 
 const DEFAULT_FILE: &str = "etc/acl.conf";
 const FILE: &str = "file";
@@ -30,6 +31,8 @@ pub(super) struct Authorization {
     pub(super) needs_import: bool,
     /// The sources that are HTTP services or databases.
     pub(super) backends: Vec<Section>,
+    /// Whether a rule has a topic such as `"eq a/#"`.
+    pub(super) has_eq_prefix: bool,
 }
 
 impl Authorization {
@@ -63,6 +66,7 @@ struct SourceChain<'a> {
     config: &'a Node,
     context: &'a EmqxContext<'a>,
     has_user_names: bool,
+    has_eq_prefix: bool,
     /// brokerd's names of the sources.
     order: Vec<&'static str>,
     rules: Rules,
@@ -82,14 +86,17 @@ pub(super) fn read(
     let mut sources = sources(config, files, context, report);
     if let Some(archive) = files.archive {
         check_imported_rules(&mut sources, archive, logins);
-        allow_superusers(&mut sources, &config.place, archive, logins, report);
+        exempt_superusers(archive, logins, facts, global, report);
     }
     let terms =
         sources.iter().filter_map(|it| if let Source::Rules(_, terms) = it { terms.as_ref().ok() } else { None });
+    let is_prefixed = |term: &Term| matches!(term, Term::Text(text) if text.starts_with("eq "));
+    let has_eq_prefix = terms.clone().flatten().any(|(_, term)| term.any(&is_prefixed));
     let (mut rules, has_user_names) = (Rules::new(facts, terms), facts.has_user_names);
     // The last line must also decide the topics of rules that EMQX does not use, because an import may store them.
     rules.dollar_levels.extend(files.archive.into_iter().flat_map(|archive| archive.dollar_levels.clone()));
-    let mut chain = SourceChain { config, context, has_user_names, order: Vec::new(), rules, backends: Vec::new() };
+    let mut chain =
+        SourceChain { config, context, has_user_names, has_eq_prefix, order: Vec::new(), rules, backends: Vec::new() };
     let mut rest = no_match(config, context);
     for source in sources {
         let is_unreachable = matches!(rest, NoMatchPolicy::Unreadable(_));
@@ -129,34 +136,27 @@ fn check_imported_rules(sources: &mut [Source<'_>], archive: &Survey, logins: &A
     }
 }
 
-/// EMQX applies no rules to superusers, so the ACL file begins with a rule for each.
-fn allow_superusers<'n>(
-    sources: &mut Vec<Source<'n>>,
-    top: &'n Location,
+/// EMQX applies no rules to superusers.
+fn exempt_superusers(
     archive: &Survey,
     logins: &Authentication<'_>,
+    facts: InstallationFacts,
+    global: &mut GlobalSettings,
     report: &mut Report,
 ) {
     let Some(database) = &logins.database else { return };
     let Some(users) = archive.chains.get(&database.chain).filter(|users| users.superuser_count > 0) else { return };
-    let at = usize::from(matches!(sources.first(), Some(Source::Imported(_))));
-    let has_file_there = matches!(sources.get(at), None | Some(Source::Rules(..)));
-    // Otherwise another client could claim a superuser's name or id.
-    if !logins.has_only_database_users() || !has_file_there || users.superusers.len() < users.superuser_count {
-        let why = "the rules apply to superusers too. Add `allow user NAME all #` at the top of acl.conf for each";
-        return report.warn(&archive.place(), why);
+    // Otherwise another client could claim a superuser's name.
+    let has_proven_names = logins.has_only_database_users() && !facts.has_tenants;
+    let exempt = if has_proven_names { &users.superusers[..] } else { &[] };
+    if !exempt.is_empty() {
+        global.set("authz", "superusers", toml_list(exempt));
     }
-    if at > 0 {
-        let why = "the rules that `users import` stores apply to superusers too, because brokerd asks them first. Remove \
-                   the denials that superusers must pass from those rules";
-        report.warn(&archive.place(), why);
+    if exempt.len() < users.superuser_count {
+        let others = pluralize(users.superuser_count - exempt.len(), "superuser");
+        let why = "Add the names to `authz.superusers`, unless another source of logins or a tenant has them too";
+        report.warn(&archive.place(), format!("the rules apply to {others} of EMQX. {why}"));
     }
-    let atom = |name: &str| Term::Atom(name.to_owned());
-    let kind = if database.has_user_names { "user" } else { "client" };
-    let names = users.superusers.iter().map(|name| Term::Tuple(vec![atom(kind), Term::Text(name.clone())]));
-    let rule = Term::Tuple(vec![atom("allow"), Term::Tuple(vec![atom("or"), Term::List(names.collect())])]);
-    let place = Location { file: format!("{}, superusers", archive.path.display()), line: 0 };
-    sources.insert(at, Source::Rules(top, Ok(vec![(place, rule)])));
 }
 
 fn no_match(config: &Node, context: &EmqxContext<'_>) -> NoMatchPolicy {
@@ -297,14 +297,14 @@ impl SourceChain<'_> {
     }
 
     fn finish(self, rest: NoMatchPolicy, global: &mut GlobalSettings, report: &mut Report) -> Authorization {
-        let Self { config, order, mut rules, backends, has_user_names, .. } = self;
+        let Self { config, order, mut rules, backends, has_user_names, has_eq_prefix, .. } = self;
         if backends.is_empty() {
             rules.finish(rest, report);
             let needs_import = order.contains(&DATABASE);
             if needs_import {
                 global.set("authz", "sources", toml_list(&[DATABASE, FILE]));
             }
-            return Authorization { rules, has_file: true, needs_import, backends };
+            return Authorization { rules, has_file: true, needs_import, backends, has_eq_prefix };
         }
         let mut no_match = "\"deny\"";
         let is_file_last = order.last() == Some(&FILE);
@@ -327,7 +327,7 @@ impl SourceChain<'_> {
             global.set("authz", "trust_username", true); // without the name, rules that deny something would be missed
         }
         translate_cache(config, global, report);
-        Authorization { rules, has_file: order.contains(&FILE), needs_import: false, backends }
+        Authorization { rules, has_file: order.contains(&FILE), needs_import: false, backends, has_eq_prefix }
     }
 }
 

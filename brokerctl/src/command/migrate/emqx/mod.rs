@@ -22,6 +22,7 @@ mod inline_files;
 mod integration;
 mod jwt;
 mod known;
+mod later_features;
 mod leftovers;
 mod listener_list;
 mod listeners;
@@ -44,7 +45,8 @@ use std::path::PathBuf;
 use self::archive::{Survey, is_archive};
 use self::authentication::Authentication;
 use self::authorization::{Authorization, RuleFiles};
-use self::context::{EmqxContext, Release, Version};
+use self::context::{EmqxContext, NamedVersion, Release, Version};
+use self::later_features::Translation;
 use self::node::Node;
 use self::proxies::AddressUse;
 use self::scopes::Scopes;
@@ -117,9 +119,14 @@ pub(crate) struct Emqx {
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Major version of EMQX [default: that of the archive, or else the stricter default where the versions differ]
-    #[arg(long, value_enum, value_name = "VERSION")]
-    emqx_version: Option<Version>,
+    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive, or else the
+    /// stricter default where 5 and 6 differ]
+    #[arg(long, value_parser = NamedVersion::parse, value_name = "VERSION")]
+    emqx_version: Option<NamedVersion>,
+    /// Confirm that no client gains a permission by the features that brokerd applies and this
+    /// release of EMQX ignores. The output lists them
+    #[arg(long)]
+    allow_later_features: bool,
     #[command(flatten)]
     mappings: Mappings,
     /// New directory for the result
@@ -140,7 +147,8 @@ impl Emqx {
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        let version = self.emqx_version.or_else(|| archive?.release?.version());
+        let release = self.emqx_version.and_then(|named| named.release).or_else(|| archive?.release);
+        let version = self.emqx_version.map(|named| named.version).or_else(|| release?.version());
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
         let LoadedConfig { mut config, files, gaps } = sources.load(&mut report)?;
@@ -151,10 +159,13 @@ impl Emqx {
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
         let likely_version = if is_newer { Some(Version::Six) } else { version };
+        let exact_release = release.filter(|release| release.version() == version);
         let context = EmqxContext {
             paths: &paths,
             version: likely_version,
-            release: Release::earliest(likely_version, archive.and_then(|it| it.release)),
+            release: exact_release.unwrap_or(Release::first_of(likely_version)),
+            exact_release,
+            allows_later_features: self.allow_later_features,
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
         dead_settings::consume_sections(&config, version.and(context.version), &mut report);
@@ -184,7 +195,12 @@ fn translate(
     let mut common = GlobalSettings::without_byte_limit();
     let scopes = Scopes::read(config, &authentication, &mut common);
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
-    let facts = InstallationFacts { has_user_names, has_tenants, is_hardened: context.is_hardened };
+    let facts = InstallationFacts {
+        has_user_names,
+        has_tenants,
+        is_hardened: context.is_hardened,
+        release: context.exact_release,
+    };
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };
     let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
@@ -213,7 +229,9 @@ fn translate(
         || mounting("${clientid}").next().is_some()
         || authentication.uses_client_ids()
         || authorization.rules.uses_client_ids();
-    let Authorization { rules, has_file, needs_import, backends } = authorization;
+    let translation = Translation { logins: &authentication, permissions: &authorization };
+    let later_features = later_features::check(&translation, context, &config.place, &mut report);
+    let Authorization { rules, has_file, needs_import, backends, .. } = authorization;
     let import = authentication.database.as_ref().map(|database| {
         report.warn(database.place, database.import_hint(files.archive, needs_import));
         report.note(database.place, SESSION_OWNER_NOTE);
@@ -221,6 +239,7 @@ fn translate(
     });
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
+    closed.extend(later_features);
     closed.extend(scopes.check_tenants(uses_client_ids, import.is_some(), &mut report));
     closed.extend(bans::read(files.archive, &authentication, &config.place, &mut common, &mut report));
     let global = zones::resolve(config, &mut listeners, &common, import.is_some(), &mut report);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::super::filter::{allow_filter, deny_filter, is_shared, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
+use super::context::Release;
 use super::name_patterns::NamePatterns;
 use super::subjects::{InstallationFacts, NameUse, subjects};
 use super::term::{Term, atom, parse};
@@ -13,7 +14,7 @@ use crate::rules::quoted;
 
 /// brokerd reads an ACL file of up to 16 MiB.
 pub(super) const MAX_RULES: usize = 100_000;
-const SYSTEM_TOPICS_NOTE: &str = "EMQX also allows topics that begin with `$` here. In brokerd, a wildcard does not match them. \
+const SYSTEM_TOPICS_NOTE: &str = "EMQX may also allow topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
 
@@ -283,7 +284,9 @@ impl Rules {
 
     fn allow_filters(&self, term: &Term) -> Filters {
         if atom(term) == Some("all") {
-            return (Some(self.with_dollar_filters("#")), Some(("subscribe", self.with_dollar_filters("#"))), true);
+            let has_dollars = self.facts.release.is_none_or(Release::allows_dollar_topics_to_all);
+            let filters = if has_dollars { self.with_dollar_filters("#") } else { quoted("#") };
+            return (Some(filters.clone()), Some(("subscribe", filters)), true);
         }
         // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
         let Some((text, is_literal)) = topic(term) else { return (None, None, false) };
@@ -404,7 +407,7 @@ mod tests {
 
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
-        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false };
+        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false, release: None };
         let terms = parse_file(text, "acl.conf");
         let (mut rules, mut report) = (Rules::new(facts, terms.iter()), Report::default());
         let translated = terms.and_then(|terms| rules.add(terms, &mut report));

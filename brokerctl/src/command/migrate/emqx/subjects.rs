@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::super::mountpoint::is_attribute_name;
+use super::context::Release;
 use super::name_patterns::{NamePatterns, literal};
 use super::term::{Term, atom};
 use crate::rules::quoted;
@@ -28,6 +29,7 @@ pub(super) struct InstallationFacts {
     pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
     pub(super) is_hardened: bool,
+    pub(super) release: Option<Release>,
 }
 
 /// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an

@@ -67,8 +67,9 @@ pub(super) fn parse_reply(
     reply: &Reply,
     settings: &AuthLogin,
     username: Option<&str>,
-    Strictness { is_strict, needs_lower_case }: Strictness,
+    strictness: Strictness,
 ) -> Result<LoginReply, String> {
+    let is_strict = strictness.is_strict;
     let is_about_client = |status: &StatusCode| status.is_client_error() && !matches!(status.as_u16(), 408 | 429);
     match reply {
         Reply::Http(status, ..) if settings.ignore_4xx && is_about_client(status) => {
@@ -85,7 +86,7 @@ pub(super) fn parse_reply(
         Reply::TooLarge(why) => Ok(LoginReply::Unclear(why.clone())),
         Reply::WrongType => Ok(LoginReply::Verdict(Verdict::Ignore)),
         Reply::Rows(rows) => {
-            let parsed = parse_rows(rows, settings.password_hash, username, needs_lower_case);
+            let parsed = parse_rows(rows, settings.password_hash, username, strictness);
             Ok(parsed.unwrap_or_else(LoginReply::Unclear))
         }
     }
@@ -151,7 +152,7 @@ fn parse_rows(
     rows: &Rows,
     format: PasswordHash,
     username: Option<&str>,
-    needs_lower_case: bool,
+    Strictness { is_strict, needs_lower_case }: Strictness,
 ) -> Result<LoginReply, String> {
     let Some(row) = rows.rows.first() else { return Ok(LoginReply::Verdict(Verdict::Ignore)) };
     let get = |name: &str| column(rows, row, name);
@@ -173,7 +174,8 @@ fn parse_rows(
     let is_superuser = get("is_superuser")?.is_some_and(is_true);
     let client_id = get(CLIENTID_OVERRIDE)?.filter(|id| !id.is_empty()).map(|id| String::from_utf8_lossy(id).into());
     let mut attributes = Attributes::default();
-    for (column, name) in rows.columns.iter().filter_map(|column| Some((column, column.strip_prefix("attr_")?))) {
+    let columns = if is_strict { &[][..] } else { &rows.columns[..] };
+    for (column, name) in columns.iter().filter_map(|column| Some((column, column.strip_prefix("attr_")?))) {
         // Such a column may have a type that the broker cannot read, and another purpose.
         get(column)
             .unwrap_or_default()

@@ -137,7 +137,12 @@ impl Source {
 
     pub(crate) fn rules(&self) -> Records<RuleList> {
         let (survey, is_hardened) = (Arc::clone(&self.survey), self.config.as_ref().is_some_and(is_hardened));
-        let facts = InstallationFacts { has_user_names: !self.is_by_client_id, has_tenants: false, is_hardened };
+        let facts = InstallationFacts {
+            has_user_names: !self.is_by_client_id,
+            has_tenants: false,
+            is_hardened,
+            release: survey.release,
+        };
         self.records(Table::Rules, move |fields| {
             Ok(records::rules(fields)?.map(|(owner, rules)| {
                 let (kind, name) = owner.kind_and_name();

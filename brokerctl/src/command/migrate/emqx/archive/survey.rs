@@ -126,7 +126,8 @@ impl Survey {
         let users = self.chains.entry(chain.to_owned()).or_default();
         users.count += 1;
         users.superuser_count += usize::from(user.is_superuser);
-        if user.is_superuser && users.superusers.len() < MAX_SUPERUSERS && user.user_id.len() < 256 {
+        let is_plain = (1..256).contains(&user.user_id.len()) && !user.user_id.contains(char::is_control);
+        if user.is_superuser && is_plain && users.superusers.len() < MAX_SUPERUSERS {
             users.superusers.push(user.user_id);
         }
         Ok(())

@@ -1,0 +1,70 @@
+//! Early releases of EMQX ignore features that brokerd applies.
+
+use tests::packet::Connect;
+use tests::ports;
+use tests::raw::Raw;
+
+use super::{DENIED, directory, has_open_listeners, lost_settings, one_listener, shell, start};
+
+const MIGRATE: &str = "brokerctl -o json migrate emqx emqx.conf --complete --to new";
+const NO_RULES: &str = "authorization {no_match = deny, sources = []}";
+const JWT: &str = "{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}";
+const BUILT_IN: &str = "{mechanism = password_based, backend = built_in_database}";
+
+fn http(settings: &str) -> String {
+    let request = r#"url = "http://127.0.0.1:1/", method = post, body.name = "${username}""#;
+    format!("{{mechanism = password_based, backend = http, {request}, {settings}}}")
+}
+
+#[tokio::test]
+async fn feature_that_the_release_lacks_needs_a_confirmation() {
+    let plain = http("enable = true");
+    for (logins, without, with, feature) in [
+        (plain.clone(), "5.7.2", "5.8.0", "`acl` in the answer"),
+        (JWT.into(), "5.4.1", "5.8.0", "a list in the claim `acl`"),
+        (http(r#"headers.x-id = "${clientid}""#), "5.8.4", "5.8.5", "HTTP headers"),
+        (http(r#"body.from = "${peername}""#), "6.1.4", "6.0.4", "${peername}"),
+        (format!("{BUILT_IN}, {plain}"), "5.9.1", "5.8.10", "without a password"),
+    ] {
+        let config = format!("authentication = [{logins}]\n{NO_RULES}");
+        let confirmed = format!("{without} --allow-later-features");
+        for (version, is_open) in [(without, false), (&confirmed, true), (with, true), ("5", true)] {
+            let dir = directory(&[("emqx.conf", &config)]);
+            let migrated = shell(dir.path(), &format!("{MIGRATE} --emqx-version {version}")).await;
+            let is_listed = lost_settings(&migrated).concat().contains(feature);
+            assert_eq!((has_open_listeners(dir.path()), is_listed), (is_open, !is_open), "{version}: {migrated:?}");
+            let notes = migrated.json["notes"].to_string();
+            assert_eq!(notes.contains("release of EMQX is not known"), version == "5", "{version}: {notes}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn rule_for_all_covers_system_topics_as_in_the_release() {
+    for (release, no_match, code) in
+        [("5.8.0", "deny", 0), ("5.8.6", "deny", DENIED), ("5.8.6", "allow", 0), ("5.8.9", "deny", 0)]
+    {
+        let address = ports::free();
+        let rules = format!(
+            r#"authorization {{no_match = {no_match}, sources = [{{type = file, rules = "{{allow, all}}."}}]}}"#
+        );
+        let dir = directory(&[("emqx.conf", &(one_listener(address) + &rules))]);
+        shell(dir.path(), &format!("{MIGRATE} --emqx-version {release}")).await.ok();
+        let _brokerd = start(dir.path()).await;
+        let mut client = Raw::connect(address, &Connect::v5("c")).await;
+        assert_eq!(
+            [client.subscribe("a", 0).await, client.subscribe("$SYS/a", 0).await],
+            [0, code],
+            "{release} {no_match}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn incomplete_release_is_refused() {
+    let dir = directory(&[("emqx.conf", NO_RULES)]);
+    for version in ["4", "4.4.19", "5.8", "5.x.1", "five", "7.0.0"] {
+        let refused = shell(dir.path(), &format!("{MIGRATE} --emqx-version {version}")).await;
+        assert!(refused.code == 2 && refused.stderr.contains("such as 5.8.9"), "{refused:?}");
+    }
+}
