@@ -447,7 +447,7 @@ pub(super) fn down_peer_with_capacity(shard: &Shard, group: &str, job: &Message,
     let on_down_peers = SelectionInput { topic: job.topic(), key, peers: shard.turn.down, here: false };
     match shard.shared.index.groups().choose_with_state(group, &on_down_peers) {
         Some((Target::There(peer), state)) if state.has_capacity() => Some(peer),
-        _ => super::route::down_peers_without_routes(shard).iter().next(),
+        _ => super::unreachable_peers::down_peers_without_routes(shard).iter().next(),
     }
 }
 

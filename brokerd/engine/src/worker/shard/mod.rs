@@ -63,6 +63,7 @@ mod sys_events;
 pub(crate) mod tenant_data;
 #[cfg(test)]
 mod tests;
+mod unreachable_peers;
 pub(crate) mod will_rows;
 pub(crate) mod wills;
 
