@@ -65,6 +65,7 @@ const LIVE_KEYS: &[&str] = &[
     "persistence.max_offline_sessions",
     "persistence.max_retained",
     "persistence.max_retained_bytes",
+    "persistence.max_retained_payload",
     "rewrite",
     "auto_subscribe",
     "queue",

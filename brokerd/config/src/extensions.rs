@@ -42,6 +42,8 @@ pub struct Extensions {
     pub lower_case_hashes: bool,
     /// The users to whom no access rule applies.
     pub superusers: BTreeSet<String>,
+    /// The largest payload that is retained, in bytes. 0 means no limit.
+    pub max_retained_payload: usize,
     /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
     pub sys_client_events: bool,
     /// `None` for the default.
@@ -101,6 +103,7 @@ impl Extensions {
             strict,
             lower_case_hashes,
             superusers,
+            max_retained_payload,
             sys_client_events,
             connection_log_bytes,
             jwt_refresh_interval,
@@ -124,6 +127,7 @@ impl Extensions {
             (*strict, &["auth.strict"]),
             (*lower_case_hashes, &["auth.lower_case_hashes"]),
             (!superusers.is_empty(), &["authz.superusers"]),
+            (*max_retained_payload != 0, &["persistence.max_retained_payload"]),
             (*sys_client_events, &["sys.client_events"]),
             (connection_log_bytes.is_some(), &["node.connection_log_bytes"]),
             (*stored != StoredSection::default(), &["stored."]),
@@ -160,6 +164,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         strict: r.boolean("auth.strict", false),
         lower_case_hashes: r.boolean("auth.lower_case_hashes", false),
         superusers: read_superusers(r),
+        max_retained_payload: r.size("persistence.max_retained_payload", 0, 0..=1 << 28),
         sys_client_events: r.boolean("sys.client_events", false),
         connection_log_bytes: Some(r.size("node.connection_log_bytes", DEFAULT_CONNECTION_LOG_BYTES, 0..=1 << 30))
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),

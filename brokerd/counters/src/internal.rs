@@ -102,7 +102,7 @@ counters! {
     MessagesForwardAcked = "messages.forward.acked": "Messages acknowledged by other nodes",
     MessagesRetained = "messages.retained": "Messages published by clients with the RETAIN flag",
     RetainedFull = "messages.retained.full":
-        "Retained messages from other nodes dropped because the limit was reached: raise persistence.max_retained or max_retained_bytes",
+        "Messages that a limit kept from being retained: raise persistence.max_retained, max_retained_bytes or max_retained_payload",
     RetainedUnbelieved = "messages.retained.unbelieved":
         "Retained messages dropped because another node's clock is too far ahead: correct the clocks",
     RetainedSent = "cluster.retained.sent": "Retained messages sent to nodes that lacked them",

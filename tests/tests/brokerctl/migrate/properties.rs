@@ -23,7 +23,7 @@ mqtt { max_inflight = 5, upgrade_qos = false }";
 
 /// The key, its value, and the exact translation. `N` stands for a random number. Without a translation, the listener
 /// must close.
-const EMQX_SETTINGS: [(&str, &str, Option<&str>); 55] = [
+const EMQX_SETTINGS: [(&str, &str, Option<&str>); 56] = [
     ("authorization.include_mountpoint", "true", Some("include_mountpoint = true")),
     ("listeners.tcp.default.mountpoint", "\"mN/${clientid}/\"", Some("mountpoint = \"mN/${clientid}/\"")),
     (
@@ -59,6 +59,7 @@ const EMQX_SETTINGS: [(&str, &str, Option<&str>); 55] = [
     ("mqtt.wildcard_subscription", "false", Some("wildcard_subscription = false")),
     ("retainer.backend.max_retained_messages", "N", Some("max_retained = N")),
     ("retainer.enable", "false", Some("max_retained = 0")),
+    ("retainer.max_payload_size", "64B", Some("max_retained_payload = 64")),
     ("zones.default.mqtt.max_subscriptions", "N", Some("max_subscriptions = N")),
     ("authentication.1.precondition", "\"str_eq(zone, 'a')\"", None),
     ("authentication.1.user_id_type", "email", None),

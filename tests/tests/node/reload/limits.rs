@@ -79,6 +79,24 @@ async fn limits_and_rewrite_rules_apply_to_connected_clients() {
 }
 
 #[tokio::test]
+async fn payload_above_the_limit_is_retained_on_no_node() {
+    let [first, second] = ConfiguredNode::pair("").await;
+    let (mut device, mut reader) = (first.client("device").await, second.client("reader").await);
+    reader.subscribe("a", 1).await;
+    first.reload("persistence.max_retained_payload = 100").await;
+    assert_eq!(publish(&mut device, "a", 100, true).await, 0);
+    assert_eq!(publish(&mut device, "a", 101, true).await, QUOTA_EXCEEDED);
+    // Its publisher cannot be told, so this one is still delivered.
+    device.send(&PublishOut { retain: true, ..PublishOut::new("a", &[b'x'; 102], 0, 0) }.encode(Version::V5)).await;
+    assert_eq!([reader.receive().await.payload.len(), reader.receive().await.payload.len()], [100, 102]);
+    for node in [&first, &second] {
+        let mut late = node.client("late").await;
+        late.subscribe("a", 0).await;
+        assert_eq!(late.receive().await.payload.len(), 100);
+    }
+}
+
+#[tokio::test]
 async fn larger_packets_also_pass_between_nodes() {
     let [first, second] = ConfiguredNode::pair("mqtt.max_packet_size = '1KiB'").await;
     let (mut device, mut reader) = (first.client("device").await, second.client("reader").await);

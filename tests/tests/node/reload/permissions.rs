@@ -262,3 +262,23 @@ async fn cache_clean_covers_pending_requests() {
     next_request(&mut requests).await.respond_with_result("deny");
     wait_for_metric(&it.node, "authorization.subscriptions_revoked", 1).await;
 }
+
+#[tokio::test]
+async fn superuser_loses_its_subscriptions_with_its_exemption() {
+    let files = AuthFiles::new(&["root", "ann"], "allow all all free\ndeny all all #\n");
+    let access = format!(
+        "auth.acl_file = '{}'\nauth.password_file = '{}'\n",
+        files.rules().display(),
+        files.passwords().display()
+    );
+    let it = ConfiguredNode::start(&format!("{access}authz.superusers = ['root']")).await;
+    let login = async |id: &str, name: &str| Raw::connect(it.node.mqtt(), &Connect::v5(id).login(name, name)).await;
+    let (mut root, mut ann) = (login("a", "root").await, login("root", "ann").await);
+    assert_eq!([root.subscribe("secret", 0).await, ann.subscribe("secret", 0).await], [0, 0x87]);
+    assert_eq!(publish(&mut root, "$SYS/a", 1, false).await, 0x87);
+    root.subscribe("free", 0).await;
+    it.reload(&format!("{access}authz.superusers = ['ann']")).await;
+    assert_ne!(publish(&mut ann, "secret", 1, false).await, 0x87);
+    publish(&mut ann, "free", 1, false).await;
+    assert_eq!(root.receive().await.topic, "free");
+}

@@ -178,7 +178,6 @@ pub(super) const CRITICAL_DEFAULTS: &[(&str, &[&str])] = &[
     ("retainer.backend.enable", &["true"]),
     ("retainer.backend.type", &["built_in_database"]),
     ("retainer.enable", &["true"]),
-    ("retainer.max_payload_size", &["1MB"]),
     ("retainer.msg_expiry_interval", &["0s"]),
     ("retainer.msg_expiry_interval_override", &["disabled"]),
     ("retainer.stop_publish_clear_msg", &["false"]),

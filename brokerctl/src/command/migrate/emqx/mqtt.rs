@@ -21,6 +21,8 @@ const INTEGER_SETTINGS: [(&str, &str, u64, u64); 5] = [
 const BOOLEAN_SETTINGS: [&str; 4] =
     ["exclusive_subscription", "retain_available", "shared_subscription", "wildcard_subscription"];
 
+const RETAINED_PAYLOAD: &str = "retainer.max_payload_size";
+
 const STRATEGIES: [&str; 7] =
     ["hash_clientid", "hash_topic", "local", "random", "round_robin", "round_robin_per_group", "sticky"];
 
@@ -42,12 +44,12 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
     let timeout = config
         .read("mqtt.idle_timeout", |text| duration(100..=3_600_000)(if text == "infinity" { "1h" } else { text }));
     global.set_if_some("mqtt", "connect_timeout", timeout);
-    read_packet_limits(config, global);
+    read_packet_limits(config, global, report);
     read_expiry(config, global, report);
     read_queues(config, global, report);
 }
 
-fn read_packet_limits(config: &Node, global: &mut GlobalSettings) {
+fn read_packet_limits(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
     let size = |text| bytes(text).filter(|size| (256..=1 << 28).contains(size));
     let packet = config.read("mqtt.max_packet_size", size);
     global.set_if_some("mqtt", "max_packet_size", packet);
@@ -55,7 +57,12 @@ fn read_packet_limits(config: &Node, global: &mut GlobalSettings) {
     let max_connect_size = config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet));
     global.set_if_some("mqtt", "max_connect_size", max_connect_size);
     // No payload is larger than its packet.
-    config.read("retainer.max_payload_size", |text| bytes(text).filter(|size| *size == 0 || *size >= packet));
+    if let Some(size) = config.read(RETAINED_PAYLOAD, bytes).filter(|size| (1..packet).contains(size)) {
+        global.set("persistence", "max_retained_payload", size);
+        let why = "neither broker retains a larger message. EMQX still delivers it, but brokerd refuses it with 0x97 if it \
+                   comes from an MQTT 5 client at QoS 1 or 2";
+        report.note(config.place_of(RETAINED_PAYLOAD), format!("`{RETAINED_PAYLOAD}`: {why}"));
+    }
 }
 
 fn read_expiry(config: &Node, global: &mut GlobalSettings, report: &mut Report) {

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
+use counters::internal::Counter;
 use mqtt::internal::{mark_unrepeatable, tenant_of, with_owner};
 use mqtt::message::SharedMessage;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, Qos, ReasonCode};
 use rules::Output;
 
+use crate::worker::parts::client_log::limit_texts::limit_text;
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
@@ -201,7 +203,8 @@ pub(super) fn publish(
     if message.retain {
         owned = origin.name_tenant(shard, message);
         message = owned.as_ref().unwrap_or(message);
-        retained_at = doubtful_wills::retain(shard, message);
+        retained_at =
+            if is_too_large_to_retain(shard, origin, message) { None } else { doubtful_wills::retain(shard, message) };
         if retained_at.is_none() && origin.learns_of_retained_limit() {
             return Err(Refusal::RetainedLimit);
         }
@@ -221,6 +224,22 @@ pub(super) fn publish(
         return Ok(shard.store_in_outbox(&envelope, ticket));
     }
     Ok(shard.route(&envelope, wait))
+}
+
+/// Counts and logs such a message. The broker's own retained messages have no limit, because clients rely on them.
+#[inline(never)]
+fn is_too_large_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) -> bool {
+    let (size, limit) = (message.payload().len(), shard.policy().extensions().max_retained_payload);
+    if limit == 0
+        || size <= limit
+        || matches!(origin, Origin::PresenceEvent { .. } | Origin::SparkplugCertificate { .. })
+    {
+        return false;
+    }
+    shard.counters.count(Counter::RetainedFull);
+    let why = limit_text(&format!("a payload has {size} bytes"), "persistence.max_retained_payload", limit as u64);
+    shard.log().node_limit("retained messages", &why);
+    true
 }
 
 #[inline(never)]
