@@ -13,6 +13,7 @@ pub(super) mod rates;
 mod rotate;
 mod scram;
 mod secrets;
+mod superusers;
 
 use std::path::PathBuf;
 

@@ -3,6 +3,7 @@ use std::time::Duration;
 use proto::admin::{Identities, Identity, IdentityCredential, IdentityQuestion};
 use serde::Serialize;
 
+use super::superusers;
 use crate::api::Api;
 use crate::args::{Format, lasting};
 use crate::command::{identities, names, tenants};
@@ -50,6 +51,14 @@ struct User<'a> {
     /// `null` if no tokens were revoked.
     tokens_before: Option<u64>,
     credentials: Vec<Credential<'a>>,
+}
+
+#[derive(Serialize)]
+struct ShownUser<'a> {
+    #[serde(flatten)]
+    user: User<'a>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    superuser: bool,
 }
 
 #[derive(Serialize)]
@@ -213,12 +222,17 @@ pub(super) async fn show(session: &mut CommandContext<'_>, name: &str, tenant: &
     let mut api = Api::connect(&session.global).await?;
     let one = find_user(&mut api, name, tenant).await?;
     let user = User::new(&one);
+    let is_superuser = superusers::read(&mut api, tenant).await?.contains(name);
     if session.global.output == Format::Json {
-        return json(session.out, &user);
+        return json(session.out, &ShownUser { user, superuser: is_superuser });
     }
     let state = if user.disabled { "disabled" } else { "enabled" };
     let some = |rate: u64| if rate == 0 { String::new() } else { rate.to_string() };
-    let may = if user.unrestricted { "everything, because no rule applies to it" } else { "" };
+    let may = match (is_superuser, user.unrestricted) {
+        (true, _) => "everything, because `authz.superusers` names it",
+        (false, true) => "everything, because no rule applies to it",
+        (false, false) => "",
+    };
     let lines = [
         ("name", user.name.to_owned()),
         ("state", state.to_owned()),

@@ -12,7 +12,7 @@ use proto::admin::node_question::Question;
 use proto::admin::{BanOrder, Told};
 use serde::Serialize;
 
-use super::archive_names::{ArchiveNames, Stored};
+use super::archive_names::{ArchiveNames, Lists, Stored};
 use super::ban_plan::{BanPlan, BanStep};
 use super::options::{Import, ImportJson, NameKind, Part};
 use super::parsed::ImportEntry;
@@ -24,9 +24,10 @@ use crate::command::identities;
 use crate::command::migrate::emqx::archive::import::{HashSetting, Source};
 use crate::command::names::require_groups;
 use crate::command::users::changes::failed_nodes;
+use crate::command::users::superusers;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::{pluralize, printable};
+use crate::text::{pluralize, printable, shell_quote};
 
 const CHUNK_ROWS: usize = 4000;
 const CHUNK_BYTES: usize = 4 << 20;
@@ -72,6 +73,8 @@ struct Importer<'a> {
     kept: usize,
     bans: usize,
     problems: Problems,
+    /// Number of users, superusers and lists of rules that the cluster has beyond the archive.
+    leftovers: usize,
     unresponsive: BTreeMap<String, Told>,
 }
 
@@ -93,9 +96,19 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     let mut api = Api::connect(&session.global).await?;
     let groups: Vec<String> = options.groups.iter().chain(&options.superusers).cloned().collect();
     require_groups(&mut api, &options.whose.tenant, &groups).await?;
-    let (users, kept, bans, problems, unresponsive) = Default::default();
-    let mut importer =
-        Importer { options, source: &source, api, err: session.err, users, kept, bans, problems, unresponsive };
+    let (users, kept, bans, problems, leftovers, unresponsive) = Default::default();
+    let mut importer = Importer {
+        options,
+        source: &source,
+        api,
+        err: session.err,
+        users,
+        kept,
+        bans,
+        problems,
+        leftovers,
+        unresponsive,
+    };
     let (mut notes, mut rules) = (source.notes(), 0);
     // With --replace, an empty list takes the earlier rules away.
     let mut has_rules =
@@ -122,22 +135,27 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     if has_rules && !options.dry_run {
         importer.import_rules(false).await?;
     }
-    if options.replace && (has_users || has_rules) {
-        importer.review_stored(has_users, has_rules).await?;
+    if options.replace {
+        let lists = match (wants(Part::Rules), has_rules) {
+            (false, _) => Lists::Ignored,
+            (true, false) => Lists::LeftOut,
+            (true, true) => Lists::Imported,
+        };
+        importer.review_stored(wants(Part::Users), lists).await?;
     }
     if has_users {
         importer.import_users(hash).await?;
     }
-    let Importer { users, kept, bans, problems, unresponsive, .. } = importer;
+    let Importer { users, kept, bans, problems, leftovers, unresponsive, .. } = importer;
     for note in &notes {
         writeln!(session.err, "{}", printable(note))?;
     }
     problems.print(session.err)?;
     let users = ImportJson { imported: users - kept, kept, groups: 0, dry_run: options.dry_run };
-    let document = ArchiveJson { users, rules, bans, problems: problems.count };
+    let document = ArchiveJson { users, rules, bans, problems: problems.count + leftovers };
     session.print(&document, &document.summary())?;
     ensure_replicated(unresponsive.values())?;
-    if problems.count == 0 { Ok(()) } else { Err(Failure::Warning) }
+    if document.problems == 0 { Ok(()) } else { Err(Failure::Warning) }
 }
 
 fn superuser_note(options: &Import, source: &Source) -> Option<String> {
@@ -236,37 +254,60 @@ impl Importer<'_> {
     }
 
     /// Makes `--replace` take away what EMQX no longer has, or list it.
-    async fn review_stored(&mut self, has_users: bool, has_rules: bool) -> Result<(), Failure> {
+    async fn review_stored(&mut self, with_users: bool, lists: Lists) -> Result<(), Failure> {
+        if !with_users && lists == Lists::Ignored {
+            return Ok(());
+        }
         writeln!(self.err, "comparing the user database with the archive")?;
-        let names = ArchiveNames::read(self.source, has_rules).await?;
-        let tenant = &self.options.whose.tenant;
-        let lists = if tenant.is_empty() { &["client", "user", "all"][..] } else { &["user"] };
-        let kinds = lists.iter().filter(|_| has_rules).chain(has_users.then_some(&"identity"));
-        for kind in kinds {
-            let mut question = identities::first_page_query(kind, tenant);
-            loop {
-                let page = identities::page(&mut self.api, question.clone()).await?;
-                let mut cleared = Vec::new();
-                for row in page.rows {
-                    match names.compare(kind, &row) {
-                        Stored::Current => {}
-                        Stored::Replaced => cleared.push(ImportEntry::with_rules(row.name.clone(), &row.name, vec![])),
-                        Stored::Unknown(why) => self.problems.add(why),
-                    }
-                }
-                let mut mistakes = Problems::default();
-                let result = self.upload(&cleared, kind, self.options.dry_run).await?;
-                result.errors.into_values().for_each(|why| mistakes.add(why));
-                if mistakes.count > 0 {
-                    return Err(self.stop(&mistakes, false, "the broker has kept earlier rules. Repeat the import"));
-                }
-                if page.next.is_empty() {
-                    break;
-                }
-                question.after = page.next;
+        let names = ArchiveNames::read(self.source, lists).await?;
+        if with_users {
+            self.review_kind(&names, "identity").await?;
+        }
+        let kinds = if self.options.whose.tenant.is_empty() { &["client", "user", "all"][..] } else { &["user"] };
+        if lists != Lists::Ignored {
+            for kind in kinds {
+                self.review_kind(&names, kind).await?;
             }
         }
         Ok(())
+    }
+
+    /// Each of these is a permission that EMQX no longer gives, so the list is never cut.
+    fn list_kept(&mut self, line: &str) -> Result<(), Failure> {
+        self.leftovers += 1;
+        Ok(writeln!(self.err, "{}", printable(line))?)
+    }
+
+    async fn review_kind(&mut self, names: &ArchiveNames, kind: &str) -> Result<(), Failure> {
+        let mut question = identities::first_page_query(kind, &self.options.whose.tenant);
+        let mut cleared = Problems::default();
+        let verb = if self.options.dry_run { "would be" } else { "were" };
+        loop {
+            let page = identities::page(&mut self.api, question.clone()).await?;
+            let mut empty_lists = Vec::new();
+            for row in page.rows {
+                match names.compare(kind, &row) {
+                    Stored::Current => {}
+                    Stored::Kept(line) => self.list_kept(&line)?,
+                    Stored::Replaced => {
+                        let whose = format!("{kind} {}", row.name);
+                        cleared
+                            .add(format!("the rules of {whose} {verb} removed, because the archive has none for it"));
+                        empty_lists.push(ImportEntry::with_rules(whose, &row.name, Vec::new()));
+                    }
+                }
+            }
+            let mut mistakes = Problems::default();
+            let result = self.upload(&empty_lists, kind, self.options.dry_run).await?;
+            result.errors.into_values().for_each(|why| mistakes.add(why));
+            if mistakes.count > 0 {
+                return Err(self.stop(&mistakes, false, "the broker has kept earlier rules. Repeat the import"));
+            }
+            if page.next.is_empty() {
+                return cleared.print(self.err);
+            }
+            question.after = page.next;
+        }
     }
 
     /// Returns why the broker refuses the ban.
@@ -321,7 +362,12 @@ impl Importer<'_> {
 
     async fn import_users(&mut self, hash: Option<&str>) -> Result<(), Failure> {
         let (mut users, mut chunk) = (self.source.users(), Chunk::default());
+        let superusers = superusers::read(&mut self.api, &self.options.whose.tenant).await?;
         while let Some((place, user)) = users.next().await? {
+            if !user.is_superuser && superusers.contains(&user.user_id) {
+                let what = format!("user {} is a superuser here, but not in the archive", shell_quote(&user.user_id));
+                self.list_kept(&format!("{what}. Remove it from `authz.superusers`, and run `brokerctl conf reload`"))?;
+            }
             match self.entry(place, user, hash).map(|row| chunk.push(row)) {
                 Ok(Some(rows)) => self.store_users(rows).await?,
                 Ok(None) => {}

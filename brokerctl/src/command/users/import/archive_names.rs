@@ -10,12 +10,25 @@ use crate::failure::Failure;
 use crate::text::shell_quote;
 
 const USER: &str = "identity";
+/// A user of an authenticator whose users this import does not take.
+const OTHER_USER: &str = "other";
+
+/// What the import does with the archive's lists of rules.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lists {
+    /// The operator has not asked for them.
+    Ignored,
+    /// The import cannot store them, so the stored ones may all be outdated.
+    LeftOut,
+    Imported,
+}
 
 /// The names of an archive's users and lists of rules, in 8 bytes each.
 pub(super) struct ArchiveNames {
     hasher: RandomState,
     /// Sorted.
     fingerprints: Vec<u64>,
+    lists: Lists,
     /// The kind of list that belongs to a user.
     own_kind: &'static str,
 }
@@ -26,25 +39,25 @@ pub(super) enum Stored {
     /// The archive has its user, but no rules for it.
     Replaced,
     /// With a line for the operator.
-    Unknown(String),
+    Kept(String),
 }
 
 impl ArchiveNames {
-    pub(super) async fn read(source: &Source, with_rules: bool) -> Result<Self, Failure> {
+    pub(super) async fn read(source: &Source, lists: Lists) -> Result<Self, Failure> {
         let hasher = RandomState::new();
         let mut fingerprints = Vec::with_capacity(source.user_count());
-        let mut users = source.users();
-        while let Some((_, user)) = users.next().await? {
-            fingerprints.push(hasher.hash_one((USER, &user.user_id)));
+        let mut names = source.user_names();
+        while let Some((_, (name, is_imported))) = names.next().await? {
+            fingerprints.push(hasher.hash_one((if is_imported { USER } else { OTHER_USER }, &name)));
         }
-        if with_rules {
+        if lists == Lists::Imported {
             let mut lists = source.rules();
             while let Some((_, list)) = lists.next().await? {
                 fingerprints.push(hasher.hash_one((list.kind, &list.name)));
             }
         }
         fingerprints.sort_unstable();
-        Ok(Self { hasher, fingerprints, own_kind: if source.is_by_client_id { "client" } else { "user" } })
+        Ok(Self { hasher, fingerprints, lists, own_kind: if source.is_by_client_id { "client" } else { "user" } })
     }
 
     fn contains(&self, kind: &str, name: &str) -> bool {
@@ -57,17 +70,26 @@ impl ArchiveNames {
         if !has_effect || self.contains(kind, &row.name) {
             return Stored::Current;
         }
-        if kind == self.own_kind && self.contains(USER, &row.name) {
+        if self.lists == Lists::Imported && kind == self.own_kind && self.contains(USER, &row.name) {
             return Stored::Replaced;
         }
         let name = shell_quote(&row.name);
+        if kind == USER && self.contains(OTHER_USER, &row.name) {
+            return Stored::Kept(format!(
+                "not replaced: the archive has user {name} only for another listener. See --chain"
+            ));
+        }
         let tenant =
-            if row.tenant.is_empty() { String::new() } else { format!(" --tenant {}", shell_quote(&row.tenant)) };
+            if row.tenant.is_empty() { String::new() } else { format!(" --tenant={}", shell_quote(&row.tenant)) };
+        let arguments = format!("{tenant}{} {name}", if row.name.starts_with('-') { " --" } else { "" });
         let (what, remedy) = match kind {
-            USER => (format!("user {name} can still log in"), format!("users delete {name}")),
+            USER => (format!("user {name} can still log in"), format!("users delete{arguments}")),
             "all" => ("the rules of all still apply".to_owned(), "authz rules all /dev/null".to_owned()),
-            _ => (format!("the rules of {kind} {name} still apply"), format!("authz rules {kind} {name} /dev/null")),
+            _ => {
+                (format!("the rules of {kind} {name} still apply"), format!("authz rules {kind}{arguments} /dev/null"))
+            }
         };
-        Stored::Unknown(format!("not in the archive: {what}. To remove: `brokerctl {remedy}{tenant}`"))
+        let why = if kind != USER && self.lists == Lists::LeftOut { "not replaced" } else { "not in the archive" };
+        Stored::Kept(format!("{why}: {what}. To remove: `brokerctl {remedy}`"))
     }
 }

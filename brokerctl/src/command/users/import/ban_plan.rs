@@ -11,8 +11,10 @@ use super::problems::Problems;
 use crate::api::Api;
 use crate::command::migrate::emqx::archive::{self, import::Records};
 use crate::failure::Failure;
+use crate::time::rfc3339;
 
-/// The broker's limit, in bytes.
+/// The broker's limits, in bytes.
+const MAX_NAME: usize = 1024;
 const MAX_REASON: usize = 256;
 
 pub(super) struct BanPlan {
@@ -45,8 +47,12 @@ impl BanPlan {
 
     pub(super) fn step(&self, archive::Ban { subject, reason, until }: archive::Ban) -> BanStep {
         let Some((kind, who)) = subject else {
-            return BanStep::Impossible("brokerd cannot ban by a regular expression".into());
+            return BanStep::Impossible("brokerd has no bans of this kind, such as by a regular expression".into());
         };
+        if !is_valid_name(&who) {
+            let limits = format!("1 to {MAX_NAME} bytes, without invisible characters, or spaces at its ends");
+            return BanStep::Impossible(format!("the name in a ban must have {limits}"));
+        }
         let mut reason: String = reason.replace(|c: char| c.is_control() || files::is_hidden(c), " ");
         reason.truncate(reason.floor_char_boundary(MAX_REASON));
         let tenant = if kind == "ip" { String::new() } else { self.tenant.clone() };
@@ -56,7 +62,8 @@ impl BanPlan {
         } else if order.tenant == self.tenant {
             BanStep::Store(order)
         } else {
-            let remedy = format!("To ban it for all, run `brokerctl banned add ip {}`", order.who);
+            let end = if until == 0 { String::new() } else { format!(" --until {}", rfc3339(until)) };
+            let remedy = format!("To ban it for all, run `brokerctl banned add ip {}{end}`", order.who);
             BanStep::Impossible(format!("an address cannot be banned for one tenant. {remedy}"))
         }
     }
@@ -77,6 +84,12 @@ impl BanPlan {
         let until = self.existing.get(&(order.tenant.clone(), order.kind.clone(), who));
         until.is_some_and(|until| *until == 0 || order.until != 0 && *until >= order.until)
     }
+}
+
+/// The broker has no dry run for bans, and an import must know of a refusal before its first change.
+fn is_valid_name(name: &str) -> bool {
+    let is_invisible = |c: char| c.is_control() || files::is_hidden(c);
+    (1..=MAX_NAME).contains(&name.len()) && name.trim() == name && !name.contains(is_invisible)
 }
 
 /// The broker lists a single address without a length, and never as IPv4 in IPv6.
