@@ -23,8 +23,7 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
     let mut port = GOSSIP_PORT;
     let joins = section.read(key, |strategy| match strategy {
         "manual" | "singleton" => Some(false),
-        // EMQX has no seeds by default, and then finds no other node.
-        "static" if seeds(section).is_none_or(|it| it.string_list().is_some_and(|all| all.is_empty())) => Some(false),
+        "static" if !has_other_seeds(section, own) => Some(false),
         "static" => set_seeds(section, own, global).map(|own_port| port = own_port).map(|()| true),
         "dns" => {
             global.set("cluster.dns", "name", toml_string(valid_host(section.get("dns.name")?.text()?)?));
@@ -65,6 +64,11 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
 
 fn seeds(section: &Node) -> Option<&Node> {
     section.get("static.seeds").or_else(|| section.get("static.nodes"))
+}
+
+/// EMQX has no seeds by default, and then finds no other node.
+fn has_other_seeds(section: &Node, own: Option<&str>) -> bool {
+    seeds(section).is_some_and(|list| list.string_list().is_none_or(|all| all.iter().any(|seed| Some(*seed) != own)))
 }
 
 /// Sets the seeds, and returns the port of this node. Nodes on the same host get consecutive ports.

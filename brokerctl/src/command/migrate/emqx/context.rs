@@ -93,8 +93,10 @@ pub(super) struct EmqxContext<'a> {
     pub(super) version: Option<Version>,
     /// Later releases accept more logins, so in doubt this is the earliest.
     pub(super) release: Release,
-    /// From the archive or the command line.
+    /// From the archive, the command line or the tag of an image.
     pub(super) exact_release: Option<Release>,
+    /// Whether the settings include those of `base.hocon`.
+    pub(super) has_base_file: bool,
     /// `--allow-later-features`
     pub(super) allows_later_features: bool,
     /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::super::report::{Location, Remark};
+use super::context::Release;
 use super::environment::{PREFIX, is_setting, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
@@ -49,7 +50,7 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
             services.entry(service).or_default();
         } else if let [top, service, ..] = &parents[..]
             && top.key == "services"
-            && mounts_emqx_config(text)
+            && (mounts_emqx_config(text) || publishes_mqtt_port(&[text]))
         {
             services.entry(service.line).or_default();
         }
@@ -77,12 +78,24 @@ pub(super) fn without_other_services(text: &str) -> String {
     let is_broker_known = brokers.iter().any(|service| publishes_mqtt_port(service));
     for service in services {
         let own = &lines[service.clone()];
-        let may_be_broker = has_hidden_variables(own) && (!is_broker_known || publishes_mqtt_port(own));
+        let may_be_broker = match (is_broker_known, publishes_mqtt_port(own)) {
+            (true, false) => false,
+            (false, true) => has_hidden_variables(own) || own.iter().any(|line| yaml_entry(line.trim()).0 == "build"),
+            _ => has_hidden_variables(own),
+        };
         if is_other_program(own) && !may_be_broker {
             lines[service].fill("");
         }
     }
     lines.join("\n")
+}
+
+/// The earliest release in a tag such as `emqx/emqx:5.8.9`. A tag such as `5.8` stands for several.
+pub(super) fn release_of_image(text: &str) -> Option<Release> {
+    let images = files::lines(text).map(|(_, line)| yaml_entry(line)).filter(|it| it.0 == "image" && is_emqx(it.1));
+    let tags = images.filter_map(|(_, image)| Some(image.rsplit('/').next()?.split_once(':')?.1));
+    let exact = tags.filter(|tag| tag.split('.').nth(2).is_some_and(|patch| patch.starts_with(char::is_numeric)));
+    exact.map(Release::parse).filter(|release| release.version().is_some()).min()
 }
 
 /// The lines of each service.

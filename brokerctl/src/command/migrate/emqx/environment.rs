@@ -36,6 +36,9 @@ impl Environment {
         for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
             let place = Location { file: file.display().to_string(), line };
             let Some((name, value)) = parse_assignment(text) else {
+                if is_compose && is_port_mapping(text) {
+                    continue;
+                }
                 return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
             };
             // Compose needs `$${username}` to pass a placeholder on to EMQX.
@@ -127,6 +130,14 @@ pub(super) fn parse_assignment(line: &str) -> Option<(String, String)> {
         && (value.is_empty() || value.starts_with(['|', '>']));
     let value = unquoted(value).filter(|_| is_name && !continues && !has_second_variable(value))?;
     Some((name.to_owned(), value))
+}
+
+/// Whether a line is like `- "${EMQX_PORT:-1883}:1883"`, which reads a variable of Compose and sets none.
+fn is_port_mapping(line: &str) -> bool {
+    let mapping = line.strip_prefix("- ").and_then(|item| unquoted(item.trim())).unwrap_or_default();
+    let has_port =
+        mapping.rsplit_once(':').is_some_and(|(_, port)| port.trim_end_matches("/tcp").parse::<u16>().is_ok());
+    has_port && !mapping.contains('=') && !mapping.replace(&format!("${{{PREFIX}"), "").contains(PREFIX)
 }
 
 /// A name in the error message of `${NAME:?MESSAGE}` does not count.

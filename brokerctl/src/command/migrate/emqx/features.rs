@@ -42,8 +42,14 @@ fn translate_client_events(config: &Node, global: &mut GlobalSettings, report: &
 }
 
 fn translate_retainer(config: &Node, global: &mut GlobalSettings, report: &mut Report) {
-    let retained = config.read("retainer.backend.max_retained_messages", limit(MAX_COUNT));
+    const LIMIT: &str = "retainer.backend.max_retained_messages";
+    let retained = config.read(LIMIT, limit(MAX_COUNT));
     global.set_if_some("persistence", "max_retained", retained);
+    if retained.is_some_and(|count| count < MAX_COUNT) {
+        let why = "at this limit, EMQX still delivers a new retained message. brokerd refuses it with 0x97 if it comes from \
+                   an MQTT 5 client at QoS 1 or 2";
+        report.note(config.place_of(LIMIT), format!("`{LIMIT}`: {why}"));
+    }
     let Some(key) =
         ["retainer.enable", "retainer.backend.enable"].into_iter().find(|key| config.has_text_at(key, "false"))
     else {

@@ -15,6 +15,7 @@ const FLAG: &str = "--allow-later-features";
 pub(super) struct Translation<'a> {
     pub(super) logins: &'a Authentication<'a>,
     pub(super) permissions: &'a Authorization,
+    pub(super) has_base_file: bool,
 }
 
 struct Feature {
@@ -25,7 +26,7 @@ struct Feature {
 }
 
 /// The releases are from EMQX's changelogs.
-const FEATURES: [Feature; 12] = [
+const FEATURES: [Feature; 13] = [
     Feature {
         since: Since(&[Release([5, 1, 1])]),
         lack: "reads rules and the answers of backends differently in many details",
@@ -72,6 +73,11 @@ const FEATURES: [Feature; 12] = [
         is_possible: |it| it.sends("${zone}"),
     },
     Feature {
+        since: Since(&[Release([5, 8, 4])]),
+        lack: "does not read base.hocon",
+        is_possible: |it| it.has_base_file,
+    },
+    Feature {
         since: Since(&[Release([5, 8, 5])]),
         lack: "sends the placeholders in HTTP headers as plain text",
         is_possible: |it| it.backends().any(|backend| backend.key_uses("headers", "${")),
@@ -115,9 +121,9 @@ pub(super) fn check(
     top: &Location,
     report: &mut Report,
 ) -> Vec<Remark> {
-    let lacking = FEATURES.iter().filter(|it| !it.since.includes(context.release) && (it.is_possible)(translation));
+    let mut lacking = FEATURES.iter().filter(|it| !it.since.includes(context.release) && (it.is_possible)(translation));
     let Some(release) = context.exact_release else {
-        if let Some(Feature { since, lack, .. }) = lacking.last() {
+        if let Some(Feature { since, lack, .. }) = lacking.next_back() {
             let why = format!(
                 "the release of EMQX is not known, and brokerd behaves like the latest. EMQX before {since} {lack}. To \
                  check all such differences, name the archive, or pass the release in --emqx-version"

@@ -54,6 +54,7 @@ use self::sources::{LoadedConfig, Sources};
 use self::subjects::{InstallationFacts, NameUse};
 use super::directory::Directory;
 use super::global::GlobalSettings;
+use super::lines::read_text;
 use super::outcome::MigrationResult;
 use super::paths::{Mappings, Paths};
 use super::plan::MigrationPlan;
@@ -119,8 +120,8 @@ pub(crate) struct Emqx {
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive, or else the
-    /// stricter default where 5 and 6 differ]
+    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive or of the
+    /// image in a Compose file, or else the stricter default where 5 and 6 differ]
     #[arg(long, value_parser = NamedVersion::parse, value_name = "VERSION")]
     emqx_version: Option<NamedVersion>,
     /// Confirm that no client gains a permission by the features that brokerd applies and this
@@ -147,11 +148,11 @@ impl Emqx {
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        let release = self.emqx_version.and_then(|named| named.release).or_else(|| archive?.release);
+        let release = find_release(self.emqx_version, archive, &self.env)?;
         let version = self.emqx_version.map(|named| named.version).or_else(|| release?.version());
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
-        let LoadedConfig { mut config, files, gaps } = sources.load(&mut report)?;
+        let LoadedConfig { mut config, files, gaps, has_base_file } = sources.load(&mut report)?;
         if archive.is_none() && !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
@@ -159,12 +160,12 @@ impl Emqx {
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
         let likely_version = if is_newer { Some(Version::Six) } else { version };
-        let exact_release = release.filter(|release| release.version() == version);
         let context = EmqxContext {
             paths: &paths,
             version: likely_version,
-            release: exact_release.unwrap_or(Release::first_of(likely_version)),
-            exact_release,
+            release: release.unwrap_or(Release::first_of(likely_version)),
+            exact_release: release,
+            has_base_file,
             allows_later_features: self.allow_later_features,
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
         };
@@ -182,6 +183,27 @@ impl Emqx {
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
+}
+
+/// The exact release. An archive is right about it, whereas the tag in a Compose file may be outdated.
+fn find_release(
+    named: Option<NamedVersion>,
+    archive: Option<&Survey>,
+    env_files: &[PathBuf],
+) -> Result<Option<Release>, Failure> {
+    let fits = |release: Release| {
+        named.is_none_or(|named| {
+            Some(named.version) == release.version() && named.release.is_none_or(|it| it == release)
+        })
+    };
+    if let Some(release) = archive.and_then(|archive| archive.release) {
+        let why = format!("the archive is from EMQX {release}, but --emqx-version names another: leave the flag out");
+        return if fits(release) { Ok(Some(release)) } else { Err(Failure::Usage(why)) };
+    }
+    // `Sources` reports a file that cannot be read.
+    let texts = env_files.iter().filter_map(|file| read_text(file).ok());
+    let of_images = texts.filter_map(|text| deployment::release_of_image(&text)).filter(|release| fits(*release)).min();
+    Ok(named.and_then(|named| named.release).or(of_images))
 }
 
 /// Also returns the text of the ACL file, and the number of rules, if there is such a file.
@@ -229,7 +251,8 @@ fn translate(
         || mounting("${clientid}").next().is_some()
         || authentication.uses_client_ids()
         || authorization.rules.uses_client_ids();
-    let translation = Translation { logins: &authentication, permissions: &authorization };
+    let translation =
+        Translation { logins: &authentication, permissions: &authorization, has_base_file: context.has_base_file };
     let later_features = later_features::check(&translation, context, &config.place, &mut report);
     let Authorization { rules, has_file, needs_import, backends, .. } = authorization;
     let import = authentication.database.as_ref().map(|database| {

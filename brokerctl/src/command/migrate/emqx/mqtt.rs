@@ -22,6 +22,7 @@ const BOOLEAN_SETTINGS: [&str; 4] =
     ["exclusive_subscription", "retain_available", "shared_subscription", "wildcard_subscription"];
 
 const RETAINED_PAYLOAD: &str = "retainer.max_payload_size";
+const DEFAULT_RETAINED_PAYLOAD: u64 = 1 << 20;
 
 const STRATEGIES: [&str; 7] =
     ["hash_clientid", "hash_topic", "local", "random", "round_robin", "round_robin_per_group", "sticky"];
@@ -57,7 +58,8 @@ fn read_packet_limits(config: &Node, global: &mut GlobalSettings, report: &mut R
     let max_connect_size = config.read("mqtt.max_connect_packet_size", size).map(|it| it.min(packet));
     global.set_if_some("mqtt", "max_connect_size", max_connect_size);
     // No payload is larger than its packet.
-    if let Some(size) = config.read(RETAINED_PAYLOAD, bytes).filter(|size| (1..packet).contains(size)) {
+    let size = config.read(RETAINED_PAYLOAD, bytes).unwrap_or(DEFAULT_RETAINED_PAYLOAD);
+    if (1..packet).contains(&size) {
         global.set("persistence", "max_retained_payload", size);
         let why = "neither broker retains a larger message. EMQX still delivers it, but brokerd refuses it with 0x97 if it \
                    comes from an MQTT 5 client at QoS 1 or 2";

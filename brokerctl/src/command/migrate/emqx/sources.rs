@@ -74,6 +74,7 @@ pub(super) struct LoadedConfig {
     pub(super) files: Vec<String>,
     /// Why settings may be missing.
     pub(super) gaps: Vec<Remark>,
+    pub(super) has_base_file: bool,
 }
 
 impl Sources<'_> {
@@ -190,7 +191,9 @@ impl Sources<'_> {
             config.put(&keys, node).map_err(|why| Remark::at(&place, why))?;
         }
         config.merge(overrides.finish()?).map_err(|why| Remark::at(self.top, why))?;
-        Ok(LoadedConfig { config, files: files.iter().rev().map(|file| file.display().to_string()).collect(), gaps })
+        let has_base_file = files.iter().any(|file| layer(file) == Layer::Base);
+        let files = files.iter().rev().map(|file| file.display().to_string()).collect();
+        Ok(LoadedConfig { config, files, gaps, has_base_file })
     }
 
     fn refuse_emqx_4(&self, text: &str, file: &Path) -> Result<(), Remark> {

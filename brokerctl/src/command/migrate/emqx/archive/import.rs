@@ -131,6 +131,15 @@ impl Source {
         })
     }
 
+    /// The users of all chains, and whether [`Self::users`] has them.
+    pub(crate) fn user_names(&self) -> Records<(String, bool)> {
+        let wanted = self.chain.clone();
+        self.records(Table::Users, move |fields| {
+            let (chain, user) = records::user(fields)?;
+            Ok(Some((user.user_id, chain == wanted)))
+        })
+    }
+
     pub(crate) fn bans(&self) -> Records<Ban> {
         self.records(Table::Bans, |fields| records::ban(fields, millis(since_epoch())))
     }

@@ -28,6 +28,7 @@ pub(super) fn translate(draft: &mut BridgeDraft<'_>) -> Translated<()> {
         return Err(format!("`bootstrap_hosts` is not valid: write 1 to {MAX_ADDRESSES} servers"));
     }
     connector.ignore("bootstrap_hosts");
+    connector.read_one_of("allow_auto_topic_creation", &["false"]);
     let has_tls = tls::is_enabled(connector);
     let scheme = if has_tls { "kafkas" } else { "kafka" };
     let url = |host| host_and_port(host, 9092).map(|server| format!("{scheme}://{server}/{topic}{query}"));
