@@ -77,3 +77,26 @@ async fn curl_uploads_a_table() {
     let log = api_as(&node, "security").get("/api/v5/audit?subject=bob").await.json;
     assert_eq!(log["meta"]["count"], 1, "the audit log has the names in the file: {log}");
 }
+
+#[tokio::test]
+async fn superusers_are_shown_but_not_changed() {
+    let options = NodeOptions::single("n1").set("auth.identities", "true").set("authz.superusers", "root");
+    let node = Node::start(Logins::new().enable_http(options)).await;
+    let (api, users) = (api_as(&node, "security"), format!("{PATH}/users"));
+    for (name, is_superuser, status) in
+        [("root", false, 400), ("root", true, 201), ("ann", true, 400), ("ann", false, 201)]
+    {
+        let user = json!({ "user_id": name, "is_superuser": is_superuser });
+        assert_eq!(api.call("POST", &users, Some(user)).await.status, status, "{name} {is_superuser}");
+    }
+    let demotion = json!({ "enable": true, "is_superuser": false });
+    assert_eq!(api.call("PUT", &format!("{users}/root"), Some(demotion)).await.status, 400);
+    for (is_superuser, name) in [(true, "root"), (false, "ann")] {
+        let listed = api.call("GET", &format!("{users}?is_superuser={is_superuser}"), None).await.json;
+        let found = Vec::from_iter(
+            listed["data"].as_array().unwrap().iter().map(|it| json!([it["user_id"], it["is_superuser"]])),
+        );
+        assert_eq!(found, [json!([name, is_superuser])]);
+    }
+    assert_eq!(node.ctl().run(&["users", "show", "root"]).await.ok()["superuser"], true);
+}

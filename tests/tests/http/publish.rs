@@ -121,3 +121,14 @@ async fn publisher_cannot_forge_presence_events() {
         assert_eq!(answer.status, status, "{topic}");
     }
 }
+
+#[tokio::test]
+async fn retained_payload_above_the_limit_is_a_bad_request() {
+    let options = NodeOptions::single("n1").set("persistence.max_retained_payload", "2");
+    let node = Node::start(Logins::new().enable_http(options)).await;
+    let api = api_as(&node, "administrator");
+    for (payload, retain, status) in [("ab", true, 202), ("abc", true, 400), ("abc", false, 202)] {
+        let message = json!({ "topic": "a", "payload": payload, "retain": retain });
+        assert_eq!(api.call("POST", "/api/v5/publish", Some(message)).await.status, status, "{payload} {retain}");
+    }
+}

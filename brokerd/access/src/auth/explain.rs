@@ -120,6 +120,9 @@ impl Policy {
         if !self.knows(&identity.principal) {
             explained.notes.push("this user does not exist or is disabled, and cannot log in".into());
         }
+        if !self.has_users() && identity.principal.name().is_some() {
+            explained.notes.push("no source of logins verifies user names, so every real client is anonymous".into());
+        }
         if self.is_login_unknown(identity) {
             let note =
                 "the `acl` and groups of a token or login are left out: name a connected client with --client-id";

@@ -63,7 +63,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let NewUser { username, password, role, description } = call.json()?;
     let role = role.unwrap_or_else(|| Role::Administrator.name().into());
     let about = Administrator { role, label: description, ..Administrator::default() };
-    let hash = hash_password(Some(password), false).await?;
+    let hash = hash_password(Some(password)).await?;
     execute(node, call, What::Add, &username, Some(about), Some(hash)).await?;
     Ok(answer::ok(&user_json(&find(node, call, &username).await?)))
 }
@@ -90,6 +90,6 @@ pub(super) async fn change_password(node: &Node, call: &Call) -> Result<Answer, 
         "BAD_USERNAME_OR_PWD" => ApiError::new(StatusCode::BAD_REQUEST, "ERROR_PWD_NOT_MATCH", "`old_pwd` is wrong"),
         _ => refusal,
     })?;
-    let hash = hash_password(Some(new_pwd), false).await?;
+    let hash = hash_password(Some(new_pwd)).await?;
     execute(node, call, What::Edit, call.path_arg(), None, Some(hash)).await.map(|_| answer::no_content())
 }

@@ -98,7 +98,7 @@ pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError>
     }
     if matches!(secret, PasswordType::Plain { .. }) {
         for (row, user) in rows.iter_mut().zip(&users) {
-            row.hash = hash_password(Some(user.password.clone()), false).await?;
+            row.hash = hash_password(Some(user.password.clone())).await?;
         }
     }
     execute(node, IdentityImport { rows, replaces: true, ..order }).await?;

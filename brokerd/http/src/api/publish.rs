@@ -153,6 +153,11 @@ async fn publish(node: &Node, ready: ValidatedPublish) -> (StatusCode, Value) {
         Ok(Some(Published::Refused(ReasonCode::PayloadFormatInvalid))) => {
             (StatusCode::BAD_REQUEST, json!({ "reason_code": 153, "message": "a rule rejects this message" }))
         }
+        Ok(Some(Published::Refused(ReasonCode::PacketTooLarge))) => {
+            let why =
+                "the payload of a retained message exceeds `persistence.max_retained_payload`: send a smaller one";
+            (StatusCode::BAD_REQUEST, json!({ "reason_code": 149, "message": why }))
+        }
         Ok(Some(Published::Refused(ReasonCode::TopicNameInvalid))) => {
             let why = "only the broker publishes events with `mqtt.presence`, and certificates with `sparkplug.aware`: \
                        use another topic, such as that of the birth";

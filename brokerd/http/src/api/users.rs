@@ -1,6 +1,8 @@
 //! MQTT users in the format of EMQX's built-in database: identities with one password each. They are valid on all
 //! nodes.
 
+use std::collections::BTreeSet;
+
 use argon2::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
 use brokerd_admin::grpc::check_user_name;
@@ -37,8 +39,8 @@ struct UserRequest {
     user_id: Option<String>,
     /// If missing, a secret is generated.
     password: Option<String>,
-    #[serde(default)]
-    is_superuser: bool,
+    /// It may repeat the present value, but cannot change it.
+    is_superuser: Option<bool>,
     enable: Option<bool>,
     /// Groups in the user database. EMQX has none.
     groups: Option<Vec<String>>,
@@ -64,25 +66,40 @@ struct User<'a> {
     password: &'a str,
 }
 
-fn user(row: &Identity) -> User<'_> {
+fn user<'a>(row: &'a Identity, superusers: &BTreeSet<String>) -> User<'a> {
     let groups = row.about.as_ref().map_or(&[][..], |about| &about.groups);
     let rules = row.about.as_ref().map_or(&[][..], |about| &about.rules);
     let (user_id, enable, unrestricted) = (row.name.as_str(), !row.is_disabled, row.is_unrestricted);
-    User { user_id, is_superuser: false, enable, groups, rules, unrestricted, password: "" }
+    User { user_id, is_superuser: superusers.contains(user_id), enable, groups, rules, unrestricted, password: "" }
+}
+
+/// `authz.superusers` of this node. A tenant has none.
+async fn superusers(node: &Node, tenant: &str) -> BTreeSet<String> {
+    if tenant.is_empty() { node.workers.superusers().await } else { BTreeSet::new() }
+}
+
+fn check_superuser(wanted: Option<bool>, is_superuser: bool) -> Result<(), ApiError> {
+    if wanted.is_none_or(|wanted| wanted == is_superuser) {
+        return Ok(());
+    }
+    let why = "nothing was done: only `authz.superusers` in the configuration decides who is a superuser. To grant all \
+               topics, use a group with the rule `allow all all #`";
+    Err(ApiError::bad_request(why))
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let (tenant, like) = (tenant(call)?, call.param("like_user_id")?.unwrap_or_default());
-    let is_wanted = call.flag("is_superuser")? != Some(true);
+    let (wanted, superusers) = (call.flag("is_superuser")?, superusers(node, tenant).await);
+    let is_wanted = |row: &Identity| wanted.is_none_or(|wanted| wanted == superusers.contains(&row.name));
     let (asked, mut gathering, mut after) = (PageRequest::parse("users", call)?, JsonRows::default(), String::new());
     if let Some(page) = node.listings.cached_page(&asked) {
         return Ok(page);
     }
     loop {
         let (rows, next) = query_users(node, IdentityQuestion { after, ..of_tenant(tenant) }).await?;
-        for row in rows.iter().filter(|row| is_wanted && row.name.contains(like)) {
-            gathering.push(user(row))?;
+        for row in rows.iter().filter(|row| is_wanted(row) && row.name.contains(like)) {
+            gathering.push(user(row, &superusers))?;
         }
         if next.is_empty() {
             return Ok(node.listings.new_page(&asked, gathering));
@@ -93,8 +110,9 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let found = find(node, tenant(call)?, name(call)).await?;
-    Ok(answer::ok(&user(&found)))
+    let tenant = tenant(call)?;
+    let found = find(node, tenant, name(call)).await?;
+    Ok(answer::ok(&user(&found, &superusers(node, tenant).await)))
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -110,12 +128,14 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         let why = "nothing was done: new users are enabled: create it, then set `enable` to false with PUT";
         return Err(ApiError::bad_request(why));
     }
-    let hash = hash_password(password, is_superuser).await?;
+    let superusers = superusers(node, tenant).await;
+    check_superuser(is_superuser, superusers.contains(&user_id))?;
+    let hash = hash_password(password).await?;
     let about = groups.map(|groups| IdentityAbout { groups, ..IdentityAbout::default() });
     let changed = execute(node, tenant, What::Add, &user_id, |order| (order.hash, order.about) = (hash, about)).await?;
     if changed.why.is_empty() {
         let made = find(node, tenant, &user_id).await?;
-        return Ok(answer::json(StatusCode::CREATED, &User { password: &changed.secret, ..user(&made) }));
+        return Ok(answer::json(StatusCode::CREATED, &User { password: &changed.secret, ..user(&made, &superusers) }));
     }
     if find(node, tenant, &user_id).await.is_ok() {
         return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", changed.why));
@@ -129,7 +149,9 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let UserRequest { password, is_superuser, enable, groups, rules, unrestricted, .. } = call.json()?;
     let tenant = tenant(call)?;
     let former = find(node, tenant, name(call)).await?;
-    let shown = user(&former);
+    let superusers = superusers(node, tenant).await;
+    let shown = user(&former, &superusers);
+    check_superuser(is_superuser, shown.is_superuser)?;
     if rules.is_some_and(|rules| rules != shown.rules) || unrestricted.is_some_and(|it| it != shown.unrestricted) {
         return Err(ApiError::bad_request(READ_ONLY_FIELDS));
     }
@@ -137,7 +159,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
         return Err(ApiError::bad_request("nothing was done: the body needs `password`, `enable` or `groups`"));
     }
     // This refuses a wrong request before anything has changed.
-    let hash = hash_password(password, is_superuser).await?;
+    let hash = hash_password(password).await?;
     if let Some(groups) = groups {
         let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
         let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
@@ -150,7 +172,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     if !hash.is_empty() {
         set_password(node, &former, hash).await?;
     }
-    Ok(answer::ok(&user(&find(node, tenant, &former.name).await?)))
+    Ok(answer::ok(&user(&find(node, tenant, &former.name).await?, &superusers)))
 }
 
 pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
@@ -234,11 +256,7 @@ pub(super) fn single_changed_identity(reply: Option<Reply>) -> Result<IdentityCh
 }
 
 /// Returns an empty string if there is no password.
-pub(super) async fn hash_password(password: Option<String>, is_superuser: bool) -> Result<String, ApiError> {
-    if is_superuser {
-        let why = "nothing was done: superusers are not supported: use a group with the rule `allow all all #`";
-        return Err(ApiError::bad_request(why));
-    }
+pub(super) async fn hash_password(password: Option<String>) -> Result<String, ApiError> {
     let Some(password) = password else { return Ok(String::new()) };
     if password.is_empty() || password.len() > MAX_PASSWORD_LEN {
         return Err(ApiError::bad_request(format!("a password must have 1 to {MAX_PASSWORD_LEN} bytes")));

@@ -184,7 +184,9 @@ async fn no_user_is_imported_without_its_ban() {
     for bans in [PATTERN_BAN, too_long] {
         let (dir, address) = (export(AUTHENTICATION, &format!("{}, {bans}", users())).await, ports::free());
         let _brokerd = start_empty(dir.path(), address).await;
-        for (flags, exit_code, connack) in [("", 1, 0x86), ("--only bans", 8, 0x86), ("--only users,rules", 0, 0)] {
+        for (flags, exit_code, connack) in
+            [("--dry-run", 1, 0x86), ("", 1, 0x86), ("--only bans", 8, 0x86), ("--only users,rules", 0, 0)]
+        {
             let imported = shell(dir.path(), &format!("{IMPORT} {flags}")).await;
             assert_eq!(
                 (imported.code, login_code(address, "a1", "ann", "word").await),
@@ -241,6 +243,7 @@ async fn replace_clears_or_lists_what_the_archive_lacks() {
 
     let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;
     assert_eq!(allowed_topics(address, "c", "bob").await, ["by/bob"]);
+    assert!(replaced.stderr.contains("the rules of user bob were removed"), "{replaced:?}");
     let remedies =
         Vec::from_iter(replaced.stderr.lines().filter_map(|it| it.split_once("To remove: `")?.1.strip_suffix('`')));
     assert_eq!((replaced.code, remedies.len()), (8, 3), "the rules of c1 and of all, and eve: {replaced:?}");
@@ -249,6 +252,53 @@ async fn replace_clears_or_lists_what_the_archive_lacks() {
     }
     shell(dir.path(), &format!("{IMPORT} --replace")).await.ok();
     assert!(allowed_topics(address, "c", "bob").await.is_empty());
+}
+
+#[tokio::test]
+async fn replace_lists_every_permission_that_it_keeps() {
+    let config = format!("{AUTHENTICATION}{AUTHORIZATION}");
+    let many =
+        Vec::from_iter((0..30).map(|number| user("mqtt:global", &format!("<<\"-{number}\">>"), false))).join(", ");
+    let (dir, address) = (export(&config, &format!("{{emqx_authn_mnesia, [{many}]}}, {RULES}")).await, ports::free());
+    let _brokerd = start_empty(dir.path(), address).await;
+    shell(dir.path(), IMPORT).await.ok();
+    let moved = user("tcp:internal", "<<\"-0\">>", false);
+    let without_database = format!("{AUTHENTICATION}authorization.sources = []");
+    let later = export(&without_database, &format!("{{emqx_authn_mnesia, [{moved}]}}, {RULES}")).await;
+    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
+    let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;
+    let counts =
+        ["can still log in", "only for another listener", "still apply"].map(|it| replaced.stderr.matches(it).count());
+    assert_eq!((replaced.code, counts, &replaced.json["problems"]), (8, [29, 1, 3], &json!(33)), "{replaced:?}");
+    let remedy = replaced.stderr.split('`').find(|part| part.starts_with("brokerctl users delete")).unwrap();
+    assert_eq!(shell(dir.path(), remedy).await.code, 0, "{remedy}");
+}
+
+#[tokio::test]
+async fn import_reports_a_demoted_superuser() {
+    let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(ports::free()));
+    let (dir, later) = (export(&config, &users()).await, export(&config, &users().replace("true", "false")).await);
+    shell(dir.path(), MIGRATE).await;
+    let _brokerd = start(dir.path()).await;
+    shell(dir.path(), IMPORT).await.ok();
+    for (name, is_superuser) in [("root", json!(true)), ("ann", json!(null))] {
+        assert_eq!(
+            shell(dir.path(), &format!("brokerctl -o json users show {name}")).await.ok()["superuser"],
+            is_superuser
+        );
+    }
+    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
+    let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;
+    assert!(replaced.code == 8 && replaced.stderr.contains("user root is a superuser here"), "{replaced:?}");
+}
+
+#[tokio::test]
+async fn flag_cannot_contradict_the_release_of_the_archive() {
+    for (version, is_refused) in [("5", false), ("5.7.2", false), ("5.8.6", true), ("6", true)] {
+        let dir = export_from("5.7.2", AUTHENTICATION, &users()).await;
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --emqx-version {version}")).await;
+        assert_eq!(migrated.code == 2 && migrated.stderr.contains("EMQX 5.7.2"), is_refused, "{migrated:?}");
+    }
 }
 
 #[tokio::test]

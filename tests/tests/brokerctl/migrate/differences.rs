@@ -68,8 +68,17 @@ async fn external_variables_close_the_listeners() {
         (&*format!("{published}{app}    environment:\n      EMQX_HOST: b"), None),
         (&format!("{broker}    ports:\n    - target: 1883\n      published: \"1883\"\n{app}"), None),
         (&format!("{broker}{app}"), Some(8)),
+        (&format!("{broker}  b:\n    build: .\n    ports: [\"1883:1883\"]"), Some(6)),
+        (&format!("{broker}  b:\n    image: haproxy\n    ports: [\"1883:1883\"]"), None),
+        (
+            &format!("services:\n  a:\n    build: .\n    ports:\n    - 1883:1883\n  b:\n    environment:\n{open}"),
+            Some(6),
+        ),
         (&format!("{broker}    ports: [\"11883:1883\"]\n{app}"), Some(9)),
-        (&format!("{published}{app}    ports:\n    - 127.0.0.1:8883:8883/tcp"), Some(9)),
+        (
+            &format!("{published}{app}    ports:\n    - 127.0.0.1:8883:8883/tcp\n    environment:\n      EMQX_HOST: a"),
+            Some(9),
+        ),
         (&format!("{broker}  b:\n    image: own\n    volumes:\n    - ./etc:/opt/emqx/etc"), Some(6)),
         (&format!("{broker}  b:\n    image: own\n    environment:\n{open}"), Some(6)),
         (&format!("{broker}  b:\n    build: ./emqx\n    env_file: x"), Some(8)),
@@ -99,6 +108,20 @@ async fn external_variables_close_the_listeners() {
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
     assert!(!has_open_listeners(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn node_whose_only_seed_is_itself_runs_alone() {
+    let setting =
+        "node.name = \"emqx@127.0.0.1\"\ncluster {discovery_strategy = static, static.seeds = [\"emqx@127.0.0.1\"]}";
+    let (dir, _, migrated) = run_migration(setting, ALLOW_ALL, "").await;
+    assert!(migrated.code == 0 && !written_config(dir.path()).contains("[cluster]"), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn larger_packets_keep_the_default_limit_for_retained_messages() {
+    let (dir, _, migrated) = run_migration("mqtt.max_packet_size = 10MB", ALLOW_ALL, "").await;
+    assert!(written_config(dir.path()).contains("max_retained_payload = 1048576"), "{migrated:?}");
 }
 
 #[tokio::test]

@@ -68,3 +68,17 @@ async fn incomplete_release_is_refused() {
         assert!(refused.code == 2 && refused.stderr.contains("such as 5.8.9"), "{refused:?}");
     }
 }
+
+#[tokio::test]
+async fn tag_of_the_image_names_the_release() {
+    for (tag, is_open) in [("5.8.3", false), ("5.8.3-elixir", false), ("5.8.4", true), ("5.8", true), ("latest", true)]
+    {
+        let compose = format!(
+            "services:\n  a:\n    image: emqx/emqx:{tag}\n    ports:\n    - \"${{EMQX_PORT:-1883}}:1883\"\n    environment:\n      EMQX_NAME: a"
+        );
+        let dir = directory(&[("emqx.conf", "mqtt {}"), ("base.hocon", NO_RULES), ("compose.yaml", &compose)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --env compose.yaml")).await;
+        let is_listed = lost_settings(&migrated).concat().contains("does not read base.hocon");
+        assert_eq!((has_open_listeners(dir.path()), is_listed), (is_open, !is_open), "{tag}: {migrated:?}");
+    }
+}

@@ -89,6 +89,8 @@ async fn payload_above_the_limit_is_retained_on_no_node() {
     // Its publisher cannot be told, so this one is still delivered.
     device.send(&PublishOut { retain: true, ..PublishOut::new("a", &[b'x'; 102], 0, 0) }.encode(Version::V5)).await;
     assert_eq!([reader.receive().await.payload.len(), reader.receive().await.payload.len()], [100, 102]);
+    let shown = first.node.ctl().run(&["clients", "show", "device"]).await.ok().to_string();
+    assert!(shown.contains("a retained payload has 101 bytes"), "{shown}");
     for node in [&first, &second] {
         let mut late = node.client("late").await;
         late.subscribe("a", 0).await;

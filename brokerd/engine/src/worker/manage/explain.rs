@@ -1,5 +1,6 @@
 //! Explains to operators how a worker would authorize a request, and lists recent refusals.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use brokerd_access::auth::{Action, AuthzExplanation, Check, Identity, Verdict};
@@ -54,6 +55,13 @@ impl AccessRequest {
 }
 
 impl Workers {
+    /// `authz.superusers`
+    #[doc(hidden)]
+    pub async fn superusers(&self) -> BTreeSet<String> {
+        let read = |shard: &mut Shard| shard.policy().extensions().superusers.clone();
+        self.call(self.worker_of(""), read).await.unwrap_or_default()
+    }
+
     /// `None` if the node is stopping.
     pub async fn explain(&self, request: AccessRequest) -> Option<Explanation> {
         let asked = request.clone();

@@ -21,6 +21,8 @@ use crate::worker::shard::route::{Envelope, RoutingResult};
 use crate::worker::shard::{Shard, refusals};
 use crate::worker::turn::ConfirmWaiter;
 
+const PAYLOAD_LIMIT: &str = "persistence.max_retained_payload";
+
 /// Who publishes a message. Each `key` is that of the client for which the broker publishes.
 #[derive(Clone, Copy)]
 pub(super) enum Origin<'a> {
@@ -59,6 +61,8 @@ pub(super) enum Refusal {
     /// The node cannot accept an output of a rule.
     OutputRefused(ReasonCode),
     RetainedLimit,
+    /// An operator's message is too large to be retained.
+    RetainedPayload,
 }
 
 impl Refusal {
@@ -67,6 +71,7 @@ impl Refusal {
             Self::RejectedByRule => ReasonCode::PayloadFormatInvalid,
             Self::OutputRefused(reason) => reason,
             Self::RetainedLimit => ReasonCode::QuotaExceeded,
+            Self::RetainedPayload => ReasonCode::PacketTooLarge,
         }
     }
 }
@@ -203,10 +208,13 @@ pub(super) fn publish(
     if message.retain {
         owned = origin.name_tenant(shard, message);
         message = owned.as_ref().unwrap_or(message);
-        retained_at =
-            if is_too_large_to_retain(shard, origin, message) { None } else { doubtful_wills::retain(shard, message) };
-        if retained_at.is_none() && origin.learns_of_retained_limit() {
-            return Err(Refusal::RetainedLimit);
+        if exceeds_payload_limit(shard, origin, message) {
+            refuse_to_retain(shard, origin, message)?;
+        } else {
+            retained_at = doubtful_wills::retain(shard, message);
+            if retained_at.is_none() && origin.learns_of_retained_limit() {
+                return Err(Refusal::RetainedLimit);
+            }
         }
     }
 
@@ -226,20 +234,32 @@ pub(super) fn publish(
     Ok(shard.route(&envelope, wait))
 }
 
-/// Counts and logs such a message. The broker's own retained messages have no limit, because clients rely on them.
-#[inline(never)]
-fn is_too_large_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) -> bool {
-    let (size, limit) = (message.payload().len(), shard.policy().extensions().max_retained_payload);
-    if limit == 0
-        || size <= limit
-        || matches!(origin, Origin::PresenceEvent { .. } | Origin::SparkplugCertificate { .. })
-    {
-        return false;
-    }
+/// The broker's own retained messages have no limit, because clients rely on them.
+fn exceeds_payload_limit(shard: &Shard, origin: Origin<'_>, message: &Message) -> bool {
+    let limit = shard.policy().extensions().max_retained_payload;
+    let is_own = matches!(origin, Origin::PresenceEvent { .. } | Origin::SparkplugCertificate { .. });
+    limit != 0 && message.payload().len() > limit && !is_own
+}
+
+/// Reports a payload above the limit. Without an error, the current subscribers still get the message.
+#[cold]
+fn refuse_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) -> Result<(), Refusal> {
     shard.counters.count(Counter::RetainedFull);
-    let why = limit_text(&format!("a payload has {size} bytes"), "persistence.max_retained_payload", limit as u64);
-    shard.log().node_limit("retained messages", &why);
-    true
+    let (size, limit) = (message.payload().len(), shard.policy().extensions().max_retained_payload);
+    let why = limit_text(&format!("a retained payload has {size} bytes"), PAYLOAD_LIMIT, limit as u64);
+    let Origin::Client { slot, .. } = origin else {
+        if origin.learns_of_retained_limit() {
+            return Err(Refusal::RetainedPayload);
+        }
+        shard.log().not_retained(message.topic(), &why);
+        return Ok(());
+    };
+    shard.log().limit_exceeded(slot, "a message is too large to be retained", &why);
+    let Some(entry) = shard.sessions.at_mut(slot) else { return Ok(()) };
+    // A bridge has the only copy, and its next attempt would fail too.
+    let is_refused = origin.learns_of_retained_limit() && !entry.is_bridge();
+    entry.history.record_refusal("publish", message.topic(), if is_refused { "refused" } else { "not retained" }, &why);
+    if is_refused { Err(Refusal::RetainedLimit) } else { Ok(()) }
 }
 
 #[inline(never)]

@@ -153,6 +153,13 @@ impl<'a> ClientLog<'a> {
         tracing::info!(reason = limit, unsaid, "refusing more {subject}");
     }
 
+    /// For a will, a delayed message or the output of a rule.
+    #[cold]
+    pub(crate) fn not_retained(&self, topic: &str, limit: &str) {
+        let Some(unsaid) = self.log_limits.losses.try_log(self.time.now()) else { return };
+        tracing::info!(topic, reason = limit, unsaid, "a message is too large to be retained");
+    }
+
     /// Logs a takeover soon after the client connected. Two clients with the same id disconnect each other again and
     /// again.
     pub(crate) fn takeover(&self, slot: Slot) {
