@@ -239,6 +239,9 @@ async fn replace_clears_or_lists_what_the_archive_lacks() {
     shell(dir.path(), &format!("{IMPORT} --replace")).await.ok();
     std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
     shell(dir.path(), &format!("{IMPORT} --replace --dry-run")).await;
+    let partial = shell(dir.path(), &format!("{IMPORT} --replace --dry-run --only users --hash sha256:prefix")).await;
+    let notes = ["the earlier rules still apply", "configuration has sha256:suffix"];
+    assert!(notes.iter().all(|note| partial.stderr.contains(note)), "{partial:?}");
     assert_eq!(allowed_topics(address, "c", "bob").await, ["by/bob", "local"]);
 
     let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;

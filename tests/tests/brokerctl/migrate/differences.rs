@@ -68,6 +68,7 @@ async fn external_variables_close_the_listeners() {
         (&*format!("{published}{app}    environment:\n      EMQX_HOST: b"), None),
         (&format!("{broker}    ports:\n    - target: 1883\n      published: \"1883\"\n{app}"), None),
         (&format!("{broker}{app}"), Some(8)),
+        (&format!("{broker}  b:\n    build: .\n    environment:\n      EMQX_DASHBOARD__DEFAULT_USERNAME: a"), None),
         (&format!("{broker}  b:\n    build: .\n    ports: [\"1883:1883\"]"), Some(6)),
         (&format!("{broker}  b:\n    image: haproxy\n    ports: [\"1883:1883\"]"), None),
         (
@@ -108,6 +109,28 @@ async fn external_variables_close_the_listeners() {
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
     assert!(!has_open_listeners(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
+}
+
+#[tokio::test]
+async fn listener_without_login_stays_as_private_as_in_compose() {
+    let logins = "authentication = [{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
+    let internal = "listeners.tcp.internal {bind = 1884, enable_authn = false}\nlisteners.quic.default.enabled = false";
+    for (logins, service, bind) in [
+        (logins, "ports: [\"1883:1883\", \"127.0.0.2:1884:1884\"]", "127.0.0.2:1884"),
+        (logins, "ports: [\"1883:1883\"]", "127.0.0.1:1884"),
+        (logins, "ports: [\"1883:1883\", \"1884:1884\"]", "0.0.0.0:1884"),
+        (logins, "network_mode: host", "0.0.0.0:1884"),
+        // Port 1883 needs no login either.
+        ("", "ports: [\"1883:1883\"]", "0.0.0.0:1884"),
+    ] {
+        let (config, compose) =
+            (format!("{logins}\n{internal}"), format!("services:\n  a:\n    image: emqx\n    {service}"));
+        let dir = directory(&[("etc/emqx.conf", &config), ("etc/acl.conf", ALLOW_ALL), ("v", &compose)]);
+        let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
+        assert!(written_config(dir.path()).contains(&format!("\nbind = \"{bind}\"")), "{service}: {migrated:?}");
+        let lost = lost_settings(&migrated).concat();
+        assert_eq!((lost.contains("port 1884"), lost.contains("quic")), (bind.starts_with("127"), false), "{lost}");
+    }
 }
 
 #[tokio::test]

@@ -98,6 +98,15 @@ pub(super) fn release_of_image(text: &str) -> Option<Release> {
     exact.map(Release::parse).filter(|release| release.version().is_some()).min()
 }
 
+/// The lines of each Compose service with EMQX's image, or else of each with its settings or files.
+pub(super) fn broker_services(text: &str) -> Vec<Vec<&str>> {
+    let lines: Vec<&str> = text.lines().collect();
+    let mut services: Vec<_> = compose_services(&lines).into_iter().map(|service| lines[service].to_vec()).collect();
+    let has_image = services.iter().any(|service| has_emqx_image(service));
+    services.retain(|service| if has_image { has_emqx_image(service) } else { configures_emqx(service) });
+    services
+}
+
 /// The lines of each service.
 fn compose_services(lines: &[&str]) -> Vec<Range<usize>> {
     let first = lines.iter().position(|line| line.starts_with("services:")).map_or(lines.len(), |at| at + 1);
@@ -153,13 +162,21 @@ fn is_other_program(service: &[&str]) -> bool {
     let has_program = entries().any(|(key, _)| matches!(key, "image" | "build"));
     let is_program = |at: usize, key: &str| at == 0 || matches!(key, "image" | "build" | "context" | "dockerfile");
     let names_emqx = entries().enumerate().any(|(at, (key, _))| is_program(at, key) && service[at].contains("emqx"));
-    let has_setting =
-        service.iter().filter_map(|line| parse_assignment(line.trim())).any(|it| is_setting(&it.0, &it.1));
-    has_program && !names_emqx && !has_setting && !service.iter().any(|line| mounts_emqx_config(line.trim()))
+    has_program && !names_emqx && !configures_emqx(service)
+}
+
+fn configures_emqx(service: &[&str]) -> bool {
+    // An application that calls EMQX's API often has the dashboard's login.
+    let is_of_broker =
+        |(name, value): (String, String)| is_setting(&name, &value) && !name.starts_with("EMQX_DASHBOARD__");
+    service
+        .iter()
+        .map(|line| line.trim())
+        .any(|line| mounts_emqx_config(line) || parse_assignment(line).is_some_and(is_of_broker))
 }
 
 /// The key and the value of a line of YAML, without a comment.
-fn yaml_entry(text: &str) -> (&str, &str) {
+pub(super) fn yaml_entry(text: &str) -> (&str, &str) {
     let text = text.trim_start_matches("- ").split(" #").next().unwrap_or_default();
     let (key, value) = text.split_once(':').unwrap_or((text, ""));
     (key.trim().trim_matches(['"', '\'']), value.trim())

@@ -35,7 +35,7 @@ pub(super) fn check(node: &Node, path: &[&str], report: &mut Report) -> Vec<Rema
     } else if TUNING_DEFAULTS.iter().any(|(pattern, _)| is(pattern)) {
         report.lost.push(remark("this setting is not migrated"));
     } else if OTHER_LISTENERS.iter().any(is) {
-        if !is_off && node.text().is_none() {
+        if !is_off && !node.has_text_at("enabled", "false") && node.text().is_none() {
             report.lost.push(remark("brokerd has no such listeners"));
         }
     } else if OPT_OUT_FEATURES.iter().any(is) || OPT_IN_FEATURES.iter().any(is) {

@@ -31,6 +31,7 @@ mod name_patterns;
 mod node;
 mod proxies;
 mod public_key;
+mod published_ports;
 mod rules;
 mod scopes;
 mod sources;
@@ -49,6 +50,7 @@ use self::context::{EmqxContext, NamedVersion, Release, Version};
 use self::later_features::Translation;
 use self::node::Node;
 use self::proxies::AddressUse;
+use self::published_ports::PublishedPorts;
 use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
 use self::subjects::{InstallationFacts, NameUse};
@@ -148,7 +150,9 @@ impl Emqx {
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        let release = find_release(self.emqx_version, archive, &self.env)?;
+        // `Sources` reports a file that cannot be read.
+        let env_texts: Vec<String> = self.env.iter().filter_map(|file| read_text(file).ok()).collect();
+        let release = find_release(self.emqx_version, archive, &env_texts)?;
         let version = self.emqx_version.map(|named| named.version).or_else(|| release?.version());
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
@@ -180,6 +184,9 @@ impl Emqx {
         let (mut plan, rules) = translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
+        if let Some(ports) = PublishedPorts::read(&env_texts) {
+            ports.apply(&mut plan.listeners, &mut plan.report);
+        }
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
@@ -189,7 +196,7 @@ impl Emqx {
 fn find_release(
     named: Option<NamedVersion>,
     archive: Option<&Survey>,
-    env_files: &[PathBuf],
+    env_texts: &[String],
 ) -> Result<Option<Release>, Failure> {
     let fits = |release: Release| {
         named.is_none_or(|named| {
@@ -200,9 +207,8 @@ fn find_release(
         let why = format!("the archive is from EMQX {release}, but --emqx-version names another: leave the flag out");
         return if fits(release) { Ok(Some(release)) } else { Err(Failure::Usage(why)) };
     }
-    // `Sources` reports a file that cannot be read.
-    let texts = env_files.iter().filter_map(|file| read_text(file).ok());
-    let of_images = texts.filter_map(|text| deployment::release_of_image(&text)).filter(|release| fits(*release)).min();
+    let of_images =
+        env_texts.iter().filter_map(|text| deployment::release_of_image(text)).filter(|release| fits(*release)).min();
     Ok(named.and_then(|named| named.release).or(of_images))
 }
 

@@ -136,7 +136,9 @@ impl Sources<'_> {
         for file in self.env_files.iter().chain(&own) {
             let text = deployment::without_other_services(&read(file)?);
             gaps.extend(deployment::find_env_import_problems(&text, file));
-            if environment.add(&text, file, gaps)? == 0 && gaps.is_empty() && self.env_files.contains(file) {
+            // The ports and the image of a service matter even without variables.
+            let is_useless = environment.add(&text, file, gaps)? == 0 && deployment::broker_services(&text).is_empty();
+            if is_useless && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
         }

@@ -125,6 +125,10 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     if has_users {
         importer.check_first_users(hash).await?;
         notes.extend(superuser_note(options, &source));
+        notes.extend(hash_note(options, &source));
+    }
+    if options.replace && !wants(Part::Rules) && source.survey.has_rule_table {
+        notes.push("the earlier rules still apply. If they have changed in EMQX, repeat `migrate emqx`".into());
     }
     if has_rules {
         importer.import_rules(true).await?;
@@ -156,6 +160,13 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     session.print(&document, &document.summary())?;
     ensure_replicated(unresponsive.values())?;
     if document.problems == 0 { Ok(()) } else { Err(Failure::Warning) }
+}
+
+/// `emqx.conf` can override the archive, so a difference may be right.
+fn hash_note(options: &Import, source: &Source) -> Option<String> {
+    let (Some(named), Some(HashSetting::Supported(found))) = (&options.hash, &source.hash) else { return None };
+    let remedy = "If logins fail, repeat the import with --replace and without --hash";
+    (named != found).then(|| format!("--hash is {named}, but the archive's configuration has {found}. {remedy}"))
 }
 
 fn superuser_note(options: &Import, source: &Source) -> Option<String> {
