@@ -125,9 +125,17 @@ async fn listener_without_login_stays_as_private_as_in_compose() {
     ] {
         let (config, compose) =
             (format!("{logins}\n{internal}"), format!("services:\n  a:\n    image: emqx\n    {service}"));
-        let dir = directory(&[("etc/emqx.conf", &config), ("etc/acl.conf", ALLOW_ALL), ("v", &compose)]);
+        let dir = directory(&[
+            ("etc/emqx.conf", &config),
+            ("etc/acl.conf", "{allow, {ipaddr, \"127.0.0.1\"}}."),
+            ("v", &compose),
+        ]);
         let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
         assert!(written_config(dir.path()).contains(&format!("\nbind = \"{bind}\"")), "{service}: {migrated:?}");
+        assert_eq!(
+            migrated.json["notes"].to_string().contains("inside EMQX's container"),
+            service.starts_with("ports")
+        );
         let lost = lost_settings(&migrated).concat();
         assert_eq!((lost.contains("port 1884"), lost.contains("quic")), (bind.starts_with("127"), false), "{lost}");
     }

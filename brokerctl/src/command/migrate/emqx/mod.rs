@@ -75,6 +75,9 @@ const SINCE_EMQX_6: [&str; 6] = [
     "security_profile",
 ];
 
+const LOOPBACK_RULE_NOTE: &str = "a rule for 127.0.0.1 matched only the clients inside EMQX's container. If brokerd runs \
+                                  outside a container, it matches all clients on that host: remove it from acl.conf";
+
 const SESSION_OWNER_NOTE: &str =
     "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
 
@@ -186,6 +189,9 @@ impl Emqx {
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
         if let Some(ports) = PublishedPorts::read(&env_texts) {
             ports.apply(&mut plan.listeners, &mut plan.report);
+            if rules.as_ref().is_some_and(|(text, _)| text.contains("\nallow ip 127.")) {
+                plan.report.note(&top, LOOPBACK_RULE_NOTE);
+            }
         }
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
