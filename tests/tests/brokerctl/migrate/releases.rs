@@ -70,6 +70,14 @@ async fn incomplete_release_is_refused() {
 }
 
 #[tokio::test]
+async fn tag_of_an_image_selects_no_defaults() {
+    let compose = "services:\n  a:\n    image: emqx:5.8.9";
+    let dir = directory(&[("emqx.conf", "authorization.sources = []"), ("compose.yaml", compose)]);
+    let migrated = shell(dir.path(), &format!("{MIGRATE} --env compose.yaml")).await;
+    assert!(lost_settings(&migrated).concat().contains("`authorization.no_match` is not set"), "{migrated:?}");
+}
+
+#[tokio::test]
 async fn tag_of_the_image_names_the_release() {
     for (tag, is_open) in [("5.8.3", false), ("5.8.3-elixir", false), ("5.8.4", true), ("5.8", true), ("latest", true)]
     {

@@ -125,8 +125,8 @@ pub(crate) struct Emqx {
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive or of the
-    /// image in a Compose file, or else the stricter default where 5 and 6 differ]
+    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive, or else the
+    /// stricter default where 5 and 6 differ]
     #[arg(long, value_parser = NamedVersion::parse, value_name = "VERSION")]
     emqx_version: Option<NamedVersion>,
     /// Confirm that no client gains a permission by the features that brokerd applies and this
@@ -156,7 +156,8 @@ impl Emqx {
         // `Sources` reports a file that cannot be read.
         let env_texts: Vec<String> = self.env.iter().filter_map(|file| read_text(file).ok()).collect();
         let release = find_release(self.emqx_version, archive, &env_texts)?;
-        let version = self.emqx_version.map(|named| named.version).or_else(|| release?.version());
+        // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.
+        let version = self.emqx_version.map(|named| named.version).or_else(|| archive?.release?.version());
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
         let LoadedConfig { mut config, files, gaps, has_base_file } = sources.load(&mut report)?;
