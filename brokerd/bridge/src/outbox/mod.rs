@@ -83,6 +83,9 @@ pub(crate) struct Outbox {
     searched_any_topic: bool,
     /// Messages that were delivered from behind the window, with their topic and tick.
     sent_ahead: HashMap<u128, (u64, u64)>,
+    /// Retained messages that have left `sent_ahead` before a later one of their topic. The queue can have a second copy
+    /// between the two. A search must not find it, because it would replace the later value for good.
+    superseded: HashMap<u128, u64>,
     /// Messages behind the window that have failed, or were sent out of order, with their topic.
     tried_ahead: HashMap<u128, (u64, String)>,
     last_received: Option<PacketId>,
@@ -146,6 +149,7 @@ impl Outbox {
                 && let Some((_, sent)) = self.sent_ahead.remove(&entry.envelope.id)
             {
                 (entry.stage, entry.sent_tick) = (Stage::Accepted, sent);
+                self.record_superseded(&entry);
             }
             if entry.stage == Stage::Waiting
                 && self.has_postponed_tenants()
@@ -271,9 +275,23 @@ impl Outbox {
         }
     }
 
+    fn record_superseded(&mut self, entry: &Entry) {
+        let key = entry.topic_key;
+        if !self.sent_ahead.values().any(|(topic, _)| *topic == key) {
+            self.superseded.retain(|_, topic| *topic != key);
+        } else if self.superseded.len() >= MAX_TRACKED_KEYS {
+            // The later messages are then sent again in their turn.
+            self.sent_ahead.clear();
+            self.superseded.clear();
+        } else if entry.envelope.message.retain {
+            self.superseded.insert(entry.envelope.id, key);
+        }
+    }
+
     /// Forgets what was delivered early, because the queue is empty, or the target has lost it.
     pub(crate) fn clear_sent_ahead(&mut self) {
         self.sent_ahead.clear();
+        self.superseded.clear();
         self.tried_ahead.clear();
     }
 }

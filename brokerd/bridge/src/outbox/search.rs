@@ -33,8 +33,8 @@ pub struct Search {
 impl Outbox {
     pub(super) fn search(&self, strategy: Strategy) -> Search {
         let held = || self.entries.iter();
-        let ids =
-            held().map(|entry| entry.envelope.id).chain(self.sent_ahead.keys().chain(self.tried_ahead.keys()).copied());
+        let ahead = self.sent_ahead.keys().chain(self.tried_ahead.keys()).chain(self.superseded.keys());
+        let ids = held().map(|entry| entry.envelope.id).chain(ahead.copied());
         let failed = held().filter(|entry| entry.evidence != RejectionEvidence::None || entry.strikes > 0);
         let failed = failed
             .map(|entry| entry.envelope.message.topic_bytes())

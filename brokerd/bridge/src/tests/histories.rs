@@ -141,6 +141,13 @@ fn search_does_not_resend_a_replaced_retained_message() {
     assert!(run_history(840_750_488, false).has_found_sent_retained);
 }
 
+/// The queue has a retained message twice, and then a newer one of its topic.
+#[test]
+fn search_does_not_send_a_second_copy_after_a_newer_value() {
+    let world = run_history(614_238_710, false);
+    assert_eq!(world.target.retained.get("both/a").map(super::number_of), Some(66));
+}
+
 /// A restart repeats two delivered messages, and the operator skips the second one.
 #[test]
 fn skipped_message_is_not_repeated() {
