@@ -53,6 +53,9 @@ pub(crate) struct Inbox {
     bytes: usize,
     /// The target's PUBREL packets that this broker has not answered.
     pub(crate) releases: VecDeque<PacketId>,
+    /// Outgoing retained messages that have crossed one which this broker could not accept yet. They stay in the queue
+    /// until the target has sent that message again, because it will replace the local value.
+    pub(crate) postponed_checks: Vec<Delivered>,
     /// The digest of the last message, and the subscriptions that it came for.
     last_message: (u64, Vec<u32>),
     /// Whether the target has ever deleted a retained message.

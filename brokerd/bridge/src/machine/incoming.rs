@@ -123,6 +123,9 @@ impl Machine {
     pub fn published(&mut self, packet_id: PacketId, result: Result<(), Failure>) {
         let is_it = |open: &Unconfirmed| open.packet_id == Some(packet_id) && matches!(open.stage, Stage::Published);
         let Some(mut open) = self.inbox.take(is_it) else { return };
+        if result.as_ref().is_err_and(|failure| failure.kind != Kind::Refused) {
+            self.inbox.postponed_checks.append(&mut open.crossed);
+        }
         self.actions.extend(open.crossed.drain(..).map(Action::CheckRetained));
         match result {
             Ok(()) => {

@@ -210,6 +210,11 @@ impl Machine {
             self.remote_backlog = RemoteBacklog::Pinged { is_quiet: true };
             self.actions.push_back(Action::Ping);
         }
+        if !waits_for_incoming {
+            for delivered in std::mem::take(&mut self.inbox.postponed_checks) {
+                self.check_retained(delivered);
+            }
+        }
         if waits_for_subscription
             || waits_for_incoming && self.outbox.holds_retained(|topic| self.settings.is_incoming(topic))
         {

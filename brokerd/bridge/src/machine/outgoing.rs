@@ -167,7 +167,7 @@ impl Machine {
     }
 
     /// Checks whether a delivered retained message has crossed an incoming one, which would swap the two sides' values.
-    fn check_retained(&mut self, delivered: Delivered) {
+    pub(super) fn check_retained(&mut self, delivered: Delivered) {
         let remote =
             self.settings.translate(Direction::Out, delivered.envelope.message.topic()).map(|(topic, _)| topic);
         let mut open = self
