@@ -29,6 +29,16 @@ impl Machine {
             RemoteBacklog::Pinged { is_quiet: true } => RemoteBacklog::Received,
             other => other,
         };
+        // The target repeats its unacknowledged messages before it answers anything.
+        if self.is_connected() {
+            self.run_postponed_checks();
+        }
+    }
+
+    pub(super) fn run_postponed_checks(&mut self) {
+        for delivered in std::mem::take(&mut self.inbox.postponed_checks) {
+            self.check_retained(delivered);
+        }
     }
 
     pub(super) fn awaits_local_ack(&self) -> bool {

@@ -206,14 +206,13 @@ impl Machine {
         self.subscriptions.poll(self.now, has_backlog && is_within(BACKLOG_WAIT), &mut self.actions);
         let waits_for_subscription = self.subscriptions.awaiting_suback.is_some() && is_within(SUBSCRIBE_WAIT);
         let waits_for_incoming = self.remote_backlog != RemoteBacklog::Received && is_within(INCOMING_BACKLOG_WAIT);
-        if waits_for_incoming && self.remote_backlog == RemoteBacklog::Arriving && self.inbox.is_empty() {
+        let wants_pong = waits_for_incoming && self.inbox.is_empty() || !self.inbox.postponed_checks.is_empty();
+        if wants_pong && self.remote_backlog == RemoteBacklog::Arriving {
             self.remote_backlog = RemoteBacklog::Pinged { is_quiet: true };
             self.actions.push_back(Action::Ping);
         }
-        if !waits_for_incoming {
-            for delivered in std::mem::take(&mut self.inbox.postponed_checks) {
-                self.check_retained(delivered);
-            }
+        if self.remote_backlog == RemoteBacklog::Received {
+            self.run_postponed_checks();
         }
         if waits_for_subscription
             || waits_for_incoming && self.outbox.holds_retained(|topic| self.settings.is_incoming(topic))

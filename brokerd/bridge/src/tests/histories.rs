@@ -148,14 +148,6 @@ fn search_does_not_send_a_second_copy_after_a_newer_value() {
     assert_eq!(world.target.retained.get("both/a").map(super::number_of), Some(66));
 }
 
-/// Both sides change a retained message at once, and this broker is full when the target's message arrives.
-#[test]
-fn crossing_is_repaired_after_this_broker_was_full() {
-    for (seed, topic, number) in [(15_371, "both/a", 4), (34_162, "both/b", 7), (77_969, "both/a", 7)] {
-        assert_eq!(run_history(seed, false).target.retained.get(topic).map(super::number_of), Some(number), "{seed}");
-    }
-}
-
 /// A restart repeats two delivered messages, and the operator skips the second one.
 #[test]
 fn skipped_message_is_not_repeated() {

@@ -224,3 +224,35 @@ fn lost_retained_messages_are_fetched_back() {
     world.check_retained();
     assert_eq!((world.local.retained.len(), world.machine.health().counters.refused), (1, 0));
 }
+
+/// Both sides change a retained message at once, and this broker is full when the target's message arrives.
+#[test]
+fn crossing_is_repaired_however_late_the_refused_message_returns() {
+    for delay in [0, 1000, 5000, 25_000] {
+        let mut world = world(false);
+        let [here, there] = [(); 2].map(|()| {
+            let mut message = world.new_message("both/a", false);
+            (message.retain, message.qos) = (true, Qos::AtLeastOnce);
+            message
+        });
+        (world.local.is_full, world.target.is_slow) = (true, true);
+        world.target.publish(&there);
+        world.publish(here);
+        world.run_for(0);
+        // The bridge reads the target's message and its PUBACK before this broker answers.
+        world.target.is_slow = false;
+        while world.target.step(&mut world.machine) {}
+        world.target.is_slow = true;
+        world.run_for(0);
+        assert!(!world.target.is_connected && world.local.queue.len() == 1, "the check is postponed");
+        world.local.is_full = false;
+        while !world.target.is_connected {
+            world.run_for(100);
+        }
+        world.run_for(delay);
+        world.target.is_slow = false;
+        world.run_for(10_000);
+        let values = [&world.local.retained["both/a"].message, &world.target.retained["both/a"]].map(number_of);
+        assert_eq!((values, world.local.queue.len()), ([number_of(&there); 2], 0), "after {delay} ms");
+    }
+}

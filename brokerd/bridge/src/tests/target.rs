@@ -50,6 +50,8 @@ pub(super) struct Target {
     pub(super) refusal_mode: RefusalMode,
     pub(super) is_connected: bool,
     pub(super) has_session: bool,
+    /// Whether its packets are held up on their way to the bridge.
+    pub(super) is_slow: bool,
     pub(super) forbidden_filter: Option<&'static str>,
     pub(super) wire: VecDeque<TargetPacket>,
     /// Maps each filter to its Subscription Identifier.
@@ -192,6 +194,9 @@ impl Target {
     /// Gives the machine one packet. Returns whether there was one.
     pub(super) fn step(&mut self, machine: &mut Machine) -> bool {
         self.flush();
+        if self.is_slow {
+            return false;
+        }
         if matches!(self.wire.front(), Some(TargetPacket::Publish(_) | TargetPacket::Release(_)))
             && !machine.reads_target()
         {
