@@ -42,6 +42,19 @@ async fn shared_subscription_fetches_at_qos_2() {
     }
 }
 
+/// An older message that stayed here would replace the hub's at the next exchange.
+#[tokio::test]
+async fn fetched_message_is_retained_above_the_payload_limit() {
+    let hub = Node::start(NodeOptions::single("hub")).await;
+    let node = Node::start(bridged(hub.mqtt(), "'a/# both'").set("persistence.max_retained_payload", "3")).await;
+    let (mut device, mut office) = (client(&node, "device", "a/#", 1).await, client(&hub, "office", "x", 1).await);
+    for text in ["old", "larger"] {
+        office.publish_retained("a/b", text.as_bytes(), 1).await;
+        assert_eq!(device.receive().await.text(), text);
+    }
+    assert_eq!(client(&node, "late", "a/#", 1).await.receive().await.text(), "larger");
+}
+
 #[tokio::test]
 async fn retain_can_be_cleared_and_the_session_can_be_clean() {
     let hub = Node::start(NodeOptions::single("hub")).await;

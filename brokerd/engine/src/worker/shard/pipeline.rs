@@ -234,11 +234,18 @@ pub(super) fn publish(
     Ok(shard.route(&envelope, wait))
 }
 
-/// The broker's own retained messages have no limit, because clients rely on them.
 fn exceeds_payload_limit(shard: &Shard, origin: Origin<'_>, message: &Message) -> bool {
     let limit = shard.policy().extensions().max_retained_payload;
-    let is_own = matches!(origin, Origin::PresenceEvent { .. } | Origin::SparkplugCertificate { .. });
-    limit != 0 && message.payload().len() > limit && !is_own
+    if limit == 0 || message.payload().len() <= limit {
+        return false;
+    }
+    match origin {
+        // Clients rely on the broker's own retained messages.
+        Origin::PresenceEvent { .. } | Origin::SparkplugCertificate { .. } => false,
+        // The former message would stay, and a bridge's next exchange would replace the remote one with it.
+        Origin::Client { slot, .. } => !shard.sessions.at(slot).is_some_and(|entry| entry.is_bridge()),
+        _ => true,
+    }
 }
 
 /// Reports a payload above the limit. Without an error, the current subscribers still get the message.
@@ -256,8 +263,7 @@ fn refuse_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) ->
     };
     shard.log().limit_exceeded(slot, "a message is too large to be retained", &why);
     let Some(entry) = shard.sessions.at_mut(slot) else { return Ok(()) };
-    // A bridge has the only copy, and its next attempt would fail too.
-    let is_refused = origin.learns_of_retained_limit() && !entry.is_bridge();
+    let is_refused = origin.learns_of_retained_limit();
     entry.history.record_refusal("publish", message.topic(), if is_refused { "refused" } else { "not retained" }, &why);
     if is_refused { Err(Refusal::RetainedLimit) } else { Ok(()) }
 }
