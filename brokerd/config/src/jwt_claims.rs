@@ -4,7 +4,8 @@ use super::external_auth::read_text;
 use super::mountpoint::Variable;
 use super::reader::Reader;
 
-pub(super) const KEYS: [&str; 3] = ["auth.jwt.optional_claims", "auth.jwt.verify_claims", "auth.jwt.tenant"];
+pub(super) const KEYS: [&str; 4] =
+    ["auth.jwt.optional_claims", "auth.jwt.verify_claims", "auth.jwt.tenant", "auth.jwt.verify_iat"];
 const OPTIONAL_HINT: &str = "a list of iss, aud, exp and sub, as in [\"iss\", \"aud\"]";
 const VERIFY_HINT: &str = "a list of CLAIM=VALUE, as in [\"stage=prod\", \"device=${clientid}\"]";
 
@@ -17,6 +18,8 @@ pub struct JwtClaims {
     pub verified: Vec<(String, ClaimValue)>,
     /// The claim that must name the client's tenant.
     pub tenant: Option<String>,
+    /// Whether a token is refused before the time in its `iat`.
+    pub verifies_iat: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,12 +43,13 @@ fn parse_verified(text: &str) -> Option<(String, ClaimValue)> {
 }
 
 pub(super) fn read(r: &mut Reader, has_jwt: bool) -> JwtClaims {
-    let [optional, verified, tenant] = KEYS;
+    let [optional, verified, tenant, iat] = KEYS;
     let claims = JwtClaims {
         optional: r
             .list(optional, OPTIONAL_HINT, |text| ["iss", "aud", "exp", "sub"].into_iter().find(|it| *it == text)),
         verified: r.list(verified, VERIFY_HINT, parse_verified),
         tenant: read_text(r, tenant),
+        verifies_iat: r.boolean(iat, false),
     };
     let is_configured = has_jwt || r.is_set("auth.jwt.keys") || r.is_set("auth.jwt.secret_file");
     for key in KEYS {

@@ -89,6 +89,13 @@ async fn superusers_are_shown_but_not_changed() {
         let user = json!({ "user_id": name, "is_superuser": is_superuser });
         assert_eq!(api.call("POST", &users, Some(user)).await.status, status, "{name} {is_superuser}");
     }
+    for (name, is_superuser, status) in
+        [("root", json!(false), 400), ("root", json!(true), 200), ("root", json!(null), 200), ("ann", json!(true), 400)]
+    {
+        let list = json!([{ "user_id": name, "password": "word", "is_superuser": is_superuser }]);
+        let imported = api.call("POST", &format!("{PATH}/import_users?type=plain"), Some(list)).await;
+        assert_eq!(imported.status, status, "{name} {is_superuser}: {imported:?}");
+    }
     let demotion = json!({ "enable": true, "is_superuser": false });
     assert_eq!(api.call("PUT", &format!("{users}/root"), Some(demotion)).await.status, 400);
     for (is_superuser, name) in [(true, "root"), (false, "ann")] {

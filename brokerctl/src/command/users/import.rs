@@ -17,6 +17,7 @@ pub(super) mod upload;
 use std::collections::BTreeMap;
 
 use files::Others;
+use files::users::DEMOTED;
 use proto::admin::IdentityImport;
 
 pub(crate) use self::options::Import;
@@ -24,6 +25,7 @@ use self::options::ImportJson;
 use crate::api::{Api, ensure_replicated};
 use crate::command::migrate::emqx::archive::is_archive;
 use crate::command::names::require_groups;
+use crate::command::users::superusers;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 use crate::text::{pluralize, printable};
@@ -57,6 +59,10 @@ impl Import {
         found.errors.extend(duplicate_names(&found.users));
         self.fail_on_errors(session, &found.errors, true)?;
         let mut api = Api::connect(&session.global).await?;
+        let superusers = superusers::read(&mut api, &self.whose.tenant).await?;
+        let demoted = found.ordinary_users.iter().filter(|(_, name)| superusers.contains(name));
+        let demoted: Vec<_> = demoted.map(|(place, _)| format!("{place}: {DEMOTED}")).collect();
+        self.fail_on_errors(session, &demoted, true)?;
         let coming: Vec<String> = found.groups.iter().map(|one| one.row.name.clone()).collect();
         let is_used = |group: &&String| {
             found.users.iter().filter_map(|one| one.row.about.as_ref()).any(|about| about.groups.contains(group))

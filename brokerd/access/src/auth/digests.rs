@@ -69,6 +69,7 @@ impl Policy {
         let verified = extensions.jwt.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));
         all.add("auth.jwt.verify_claims", &verified.collect::<BTreeSet<_>>());
         all.add("auth.jwt.tenant", &extensions.jwt.tenant);
+        all.add("auth.jwt.verify_iat", &extensions.jwt.verifies_iat);
         let attributes = extensions.client_attributes.iter().map(|it| (&it.name, &it.source, &it.regex));
         all.add("client_attrs", &attributes.collect::<Vec<_>>());
         for kind in BackendKind::ALL {
@@ -198,7 +199,7 @@ mod tests {
     fn digests_keep_their_values() {
         let mut all =
             digests("listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny");
-        for key in ["auth.strict", "auth.lower_case_hashes"] {
+        for key in ["auth.strict", "auth.lower_case_hashes", "auth.jwt.verify_iat"] {
             assert_eq!(all.remove(key).unwrap(), digest_of(["false"]));
         }
         assert_eq!(all.remove("authz.superusers").unwrap(), digest_of(["{}"]));

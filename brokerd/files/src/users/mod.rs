@@ -5,11 +5,16 @@
 
 mod table;
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use self::table::Table;
 pub use self::table::has_columns;
 
+/// Why an import stops at a user for which [`User::is_demoted`] holds.
+pub const DEMOTED: &str = "is an ordinary user, but `authz.superusers` names it, so no rule would apply to it. Remove it from \
+                           that key on all nodes, and run `brokerctl conf reload`";
 const NOT_EMQX: &str = "is not a user in the format of EMQX";
 const COMMENT_MARKS: [&str; 3] = ["#", "//", "/*"];
 
@@ -20,7 +25,8 @@ pub struct User {
     pub password: String,
     pub password_hash: String,
     pub salt: String,
-    pub is_superuser: bool,
+    /// `None` if the file does not say.
+    pub is_superuser: Option<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +39,12 @@ pub struct UserFile {
 }
 
 impl User {
+    /// Whether the file calls this user an ordinary one, although the broker would exempt it from all rules.
+    #[must_use]
+    pub fn is_demoted(&self, superusers: &BTreeSet<String>) -> bool {
+        self.is_superuser == Some(false) && superusers.contains(&self.user_id)
+    }
+
     /// Rejects unknown fields, because they may restrict a user, such as an expiry date or a namespace.
     fn new(fields: impl IntoIterator<Item = (String, Value)>) -> Result<Self, String> {
         let mut user = Self::default();
@@ -43,7 +55,7 @@ impl User {
                 "password_hash" => &mut user.password_hash,
                 "salt" => &mut user.salt,
                 "is_superuser" => {
-                    user.is_superuser = is_superuser(&value)?;
+                    user.is_superuser = Some(is_superuser(&value)?);
                     continue;
                 }
                 _ => return Err(format!("has `{name:.64}`, which is unknown and may limit the user")),

@@ -11,7 +11,7 @@ use proto::passwords::looks_like_hash;
 use serde_json::json;
 
 use super::authenticator::check_path_id;
-use super::users::{find, hash_password, tenant};
+use super::users::{find, hash_password, superusers, tenant};
 use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::{Call, excerpt};
 use crate::node::Node;
@@ -76,7 +76,8 @@ fn user_error(at: usize, why: &str) -> ApiError {
 /// Existing users get the new password, and keep their groups and rules.
 pub(super) async fn import(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let (secret, file, tenant) = (PasswordType::parse(call)?, file::read(call)?, tenant(call)?);
+    let (secret, tenant) = (PasswordType::parse(call)?, tenant(call)?);
+    let file = file::read(call, &superusers(node, tenant).await)?;
     let users: Vec<User> = file.users.into_iter().map(|(_, user)| user).collect();
     if users.len() > MAX_USERS {
         let why = "at most 1,000 are allowed: send several requests, or run `brokerctl users import`";

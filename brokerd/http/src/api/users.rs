@@ -74,7 +74,7 @@ fn user<'a>(row: &'a Identity, superusers: &BTreeSet<String>) -> User<'a> {
 }
 
 /// `authz.superusers` of this node. A tenant has none.
-async fn superusers(node: &Node, tenant: &str) -> BTreeSet<String> {
+pub(super) async fn superusers(node: &Node, tenant: &str) -> BTreeSet<String> {
     if tenant.is_empty() { node.workers.superusers().await } else { BTreeSet::new() }
 }
 

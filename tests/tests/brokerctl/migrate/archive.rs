@@ -278,26 +278,38 @@ async fn replace_lists_every_permission_that_it_keeps() {
 }
 
 #[tokio::test]
-async fn import_reports_a_demoted_superuser() {
-    let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(ports::free()));
+async fn demoted_superuser_stops_each_import() {
+    let address = ports::free();
+    let config = format!("{}{AUTHENTICATION}{AUTHORIZATION}", one_listener(address));
     let (dir, later) = (export(&config, &users()).await, export(&config, &users().replace("true", "false")).await);
     shell(dir.path(), MIGRATE).await;
     let _brokerd = start(dir.path()).await;
+    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("later.tar.gz")).unwrap();
+    std::fs::write(dir.path().join("users.csv"), "user_id,password,is_superuser\nann,word,no\nroot,word,no").unwrap();
+    let of_emqx_4 = json!({"auth_mnesia": [{"login": "root", "password": "c2FsdHNhbHR3b3Jk", "is_superuser": false}]});
+    std::fs::write(dir.path().join("four.json"), of_emqx_4.to_string()).unwrap();
+    for file in ["later.tar.gz", "later.tar.gz --replace", "later.tar.gz --dry-run", "users.csv", "four.json"] {
+        let refused = shell(dir.path(), &format!("brokerctl users import {file}")).await;
+        assert!(refused.code == 1 && refused.stderr.contains("`authz.superusers` names it"), "{file}: {refused:?}");
+        for name in ["root", "ann"] {
+            assert_ne!(login_code(address, "c", name, "word").await, 0, "{file}");
+        }
+    }
     shell(dir.path(), IMPORT).await.ok();
     for (name, is_superuser) in [("root", json!(true)), ("ann", json!(null))] {
-        assert_eq!(
-            shell(dir.path(), &format!("brokerctl -o json users show {name}")).await.ok()["superuser"],
-            is_superuser
-        );
+        let shown = shell(dir.path(), &format!("brokerctl -o json users show {name}")).await;
+        assert_eq!(shown.ok()["superuser"], is_superuser);
     }
-    std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("export.tar.gz")).unwrap();
-    let replaced = shell(dir.path(), &format!("{IMPORT} --replace")).await;
-    assert!(replaced.code == 8 && replaced.stderr.contains("user root is a superuser here"), "{replaced:?}");
+    // A file that is silent about superusers leaves the decision to the key.
+    std::fs::write(dir.path().join("users.csv"), "user_id,password\nroot,other").unwrap();
+    shell(dir.path(), "brokerctl -o json users import users.csv --replace").await.ok();
 }
 
 #[tokio::test]
 async fn flag_cannot_contradict_the_release_of_the_archive() {
-    for (version, is_refused) in [("5", false), ("5.7.2", false), ("5.8.6", true), ("6", true)] {
+    for (version, is_refused) in
+        [("5", false), ("5.7", false), ("5.7.2", false), ("5.8", true), ("5.8.6", true), ("6", true)]
+    {
         let dir = export_from("5.7.2", AUTHENTICATION, &users()).await;
         let migrated = shell(dir.path(), &format!("{MIGRATE} --emqx-version {version}")).await;
         assert_eq!(migrated.code == 2 && migrated.stderr.contains("EMQX 5.7.2"), is_refused, "{migrated:?}");

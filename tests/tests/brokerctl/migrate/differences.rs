@@ -86,6 +86,8 @@ async fn external_variables_close_the_listeners() {
         ("services:\n  a:\n    env_file: auth.env\n    environment:\n      EMQX_NAME: x", Some(3)),
         ("services:\n  a:\n    env_file:\n    - auth.env", Some(3)),
         ("services:\n  a:\n    extends: {file: b.yml, service: b}", Some(3)),
+        ("services:\n  a:\n    image: emqx\n    ports: !override []", Some(4)),
+        ("services:\n  a:\n    image: emqx\n    ports: 1883", Some(4)),
         ("envFromSecret: \"secrets\"\nemqxConfig:\n  EMQX_NAME: x", Some(1)),
         ("emqxConfig:\n  EMQX_NAME: x\n  mqtt.upgrade_qos: true", Some(3)),
         ("envFrom:\n- secretRef:\n    name: s", Some(1)),
@@ -101,44 +103,15 @@ async fn external_variables_close_the_listeners() {
     ] {
         let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", text)]);
         let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
-        let lines: Vec<_> =
-            lost_settings(&migrated).iter().map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
+        let lost = lost_settings(&migrated);
+        let of_variables = lost.iter().filter(|it| !it.contains("Compose does not publish"));
+        let lines: Vec<_> = of_variables.map(|it| it.split(':').nth(1).unwrap().parse().unwrap()).collect();
         assert_eq!((lines, has_open_listeners(dir.path())), (Vec::<u32>::from_iter(line), line.is_none()), "{text}");
     }
     let [v, w] = [1, 2].map(|number| format!("EMQX_MQTT__MAX_QOS_ALLOWED={number}"));
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", &v), ("w", &w)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v --env w")).await;
     assert!(!has_open_listeners(dir.path()) && lost_settings(&migrated)[0].starts_with("w:1:"), "{migrated:?}");
-}
-
-#[tokio::test]
-async fn listener_without_login_stays_as_private_as_in_compose() {
-    let logins = "authentication = [{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
-    let internal = "listeners.tcp.internal {bind = 1884, enable_authn = false}\nlisteners.quic.default.enabled = false";
-    for (logins, service, bind) in [
-        (logins, "ports: [\"1883:1883\", \"127.0.0.2:1884:1884\"]", "127.0.0.2:1884"),
-        (logins, "ports: [\"1883:1883\"]", "127.0.0.1:1884"),
-        (logins, "ports: [\"1883:1883\", \"1884:1884\"]", "0.0.0.0:1884"),
-        (logins, "network_mode: host", "0.0.0.0:1884"),
-        // Port 1883 needs no login either.
-        ("", "ports: [\"1883:1883\"]", "0.0.0.0:1884"),
-    ] {
-        let (config, compose) =
-            (format!("{logins}\n{internal}"), format!("services:\n  a:\n    image: emqx\n    {service}"));
-        let dir = directory(&[
-            ("etc/emqx.conf", &config),
-            ("etc/acl.conf", "{allow, {ipaddr, \"127.0.0.1\"}}."),
-            ("v", &compose),
-        ]);
-        let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
-        assert!(written_config(dir.path()).contains(&format!("\nbind = \"{bind}\"")), "{service}: {migrated:?}");
-        assert_eq!(
-            migrated.json["notes"].to_string().contains("inside EMQX's container"),
-            service.starts_with("ports")
-        );
-        let lost = lost_settings(&migrated).concat();
-        assert_eq!((lost.contains("port 1884"), lost.contains("quic")), (bind.starts_with("127"), false), "{lost}");
-    }
 }
 
 #[tokio::test]

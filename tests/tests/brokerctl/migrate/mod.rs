@@ -3,6 +3,7 @@
 mod archive;
 mod backends;
 mod bridges;
+mod containers;
 mod database_rules;
 mod databases;
 mod differences;

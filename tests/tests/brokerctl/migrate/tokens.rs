@@ -366,3 +366,18 @@ async fn only_mountpoints_of_token_listeners_need_the_user_name() {
         }
     }
 }
+
+#[tokio::test]
+async fn token_from_the_future_needs_a_release_that_accepts_it() {
+    for (version, is_accepted) in [("5", false), ("5.7.2", false), ("5.8", true)] {
+        let address = ports::free();
+        let config = format!("{}authentication = [{}]", one_listener(address), hmac_jwt("enable = true"));
+        let dir = directory(&[("emqx.conf", &config), ("acl.conf", "{allow, all}.")]);
+        let command = format!("brokerctl -o json migrate emqx emqx.conf --complete --to new --emqx-version {version}");
+        shell(dir.path(), &command).await.ok();
+        let _brokerd = start(dir.path()).await;
+        for (claims, expected) in [(json!({}), true), (json!({"iat": 1}), true), (json!({"iat": 1e11}), is_accepted)] {
+            assert_eq!(login(address, "ann", &hs256(&claims)).await.is_some(), expected, "{version}: {claims}");
+        }
+    }
+}

@@ -243,7 +243,7 @@ impl<'a> Authentication<'a> {
         }
         // In EMQX, a client with a token can claim any name, except those that an earlier authenticator knows.
         let threshold = if pairs().any(|pair| pair[1] == jwt::NAME) { NameUse::Grants } else { NameUse::Decisive };
-        backends.extend(jwt.map(|jwt| jwt.finish(names >= threshold, context.release, report)));
+        backends.extend(jwt.map(|jwt| jwt.finish(names >= threshold, context.earliest_release(), report)));
         backends
     }
 }

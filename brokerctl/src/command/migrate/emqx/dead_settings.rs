@@ -1,9 +1,9 @@
 //! Settings that EMQX 5 and 6 ignore, mostly leftovers of EMQX 4. They get a note, and close no listener.
 
 use super::super::report::{Location, Remark, Report};
-use super::context::Version;
 use super::leftovers;
 use super::node::Node;
+use super::releases::Version;
 
 /// An entry that ends with a dot is a prefix of keys.
 const EMQX_4_KEYS: &[&str] = &[

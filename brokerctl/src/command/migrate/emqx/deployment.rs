@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
+use serde::Deserialize;
+
 use super::super::report::{Location, Remark};
-use super::context::Release;
 use super::environment::{PREFIX, is_setting, parse_assignment};
+use super::releases::Releases;
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
@@ -44,6 +46,8 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
             gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
         } else if has_yaml_alias(text) {
             gaps.push(remark(line, "YAML aliases are not followed"));
+        } else if key == "ports" && value.starts_with('!') {
+            gaps.push(remark(line, "this line changes the ports of another file"));
         } else if names_env_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
             gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
         } else if key == "image" && is_emqx(value) && parents.first().is_some_and(|it| it.key == "services") {
@@ -90,12 +94,22 @@ pub(super) fn without_other_services(text: &str) -> String {
     lines.join("\n")
 }
 
-/// The earliest release in a tag such as `emqx/emqx:5.8.9`. A tag such as `5.8` stands for several.
-pub(super) fn release_of_image(text: &str) -> Option<Release> {
+/// The releases in the tags of EMQX's images, such as `emqx/emqx:5.8`.
+pub(super) fn releases_of_images(text: &str) -> Vec<Releases> {
+    #[derive(Deserialize)]
+    struct HelmValues {
+        image: HelmImage,
+    }
+    #[derive(Deserialize)]
+    struct HelmImage {
+        tag: String,
+    }
     let images = files::lines(text).map(|(_, line)| yaml_entry(line)).filter(|it| it.0 == "image" && is_emqx(it.1));
-    let tags = images.filter_map(|(_, image)| Some(image.rsplit('/').next()?.split_once(':')?.1));
-    let exact = tags.filter(|tag| tag.split('.').nth(2).is_some_and(|patch| patch.starts_with(char::is_numeric)));
-    exact.map(Release::parse).filter(|release| release.version().is_some()).min()
+    // The default of a variable, as in `${VERSION:-5.8}`, is the best evidence that there is.
+    let tags = images.filter_map(|(_, image)| image.rsplit('/').next()?.split('@').next()?.rsplit(':').next());
+    let helm = serde_saphyr::from_str::<HelmValues>(text).ok();
+    let tags = tags.chain(helm.iter().map(|values| &*values.image.tag));
+    tags.filter_map(|tag| Releases::of_tag(tag.trim_start_matches('-'))).collect()
 }
 
 /// The lines of each Compose service with EMQX's image, or else of each with its settings or files.
@@ -194,7 +208,7 @@ fn has_yaml_alias(text: &str) -> bool {
     text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
 }
 
-fn is_emqx(image: &str) -> bool {
+pub(super) fn is_emqx(image: &str) -> bool {
     let name = image.rsplit('/').next().and_then(|it| it.split([':', '@']).next()).unwrap_or_default();
     matches!(name.trim_matches(['"', '\'']), "emqx" | "emqx-enterprise")
 }

@@ -11,8 +11,8 @@ use super::super::report::{Location, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
 use super::connection::{Translated, fits_secret_file, required_text, split_url, text};
-use super::context::Release;
 use super::node::Node;
+use super::releases::Release;
 use super::sources::resolve;
 use super::values::{boolean, number};
 use super::{public_key, tls};
@@ -83,6 +83,12 @@ impl Jwt {
                 Some(at) => self.section.set_text(key, &self.verified.remove(at).1),
                 None => optional.push(claim),
             }
+        }
+        if release < Release::ANY_ISSUE_TIME {
+            self.section.set("verify_iat", true);
+            let why = "a token whose `iat` is in the future is refused, as in EMQX before 5.8. If your EMQX is later, \
+                       remove `auth.jwt.verify_iat`";
+            report.note(&self.place, why);
         }
         optional.push("exp");
         match self.name_claim().map(str::to_owned) {

@@ -10,6 +10,7 @@ mod backends;
 mod bans;
 mod cluster;
 mod connection;
+mod container;
 mod context;
 mod database_rules;
 mod dead_settings;
@@ -31,7 +32,7 @@ mod name_patterns;
 mod node;
 mod proxies;
 mod public_key;
-mod published_ports;
+mod releases;
 mod rules;
 mod scopes;
 mod sources;
@@ -46,11 +47,12 @@ use std::path::PathBuf;
 use self::archive::{Survey, is_archive};
 use self::authentication::Authentication;
 use self::authorization::{Authorization, RuleFiles};
-use self::context::{EmqxContext, NamedVersion, Release, Version};
+use self::container::Container;
+use self::context::EmqxContext;
 use self::later_features::Translation;
 use self::node::Node;
 use self::proxies::AddressUse;
-use self::published_ports::PublishedPorts;
+use self::releases::{Releases, Version};
 use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
 use self::subjects::{InstallationFacts, NameUse};
@@ -74,9 +76,6 @@ const SINCE_EMQX_6: [&str; 6] = [
     "node.default_listener_address",
     "security_profile",
 ];
-
-const LOOPBACK_RULE_NOTE: &str = "a rule for 127.0.0.1 matched only the clients inside EMQX's container. If brokerd runs \
-                                  outside a container, it matches all clients on that host: remove it from acl.conf";
 
 const SESSION_OWNER_NOTE: &str =
     "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
@@ -125,10 +124,10 @@ pub(crate) struct Emqx {
     /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
-    /// Version of EMQX: 5, 6, or a release such as 5.8.9 [default: that of the archive, or else the
-    /// stricter default where 5 and 6 differ]
-    #[arg(long, value_parser = NamedVersion::parse, value_name = "VERSION")]
-    emqx_version: Option<NamedVersion>,
+    /// Version of EMQX: 5, 6, a series such as 5.8, or a release such as 5.8.9 [default: that of the
+    /// archive, or else the stricter default where 5 and 6 differ]
+    #[arg(long, value_parser = Releases::parse, value_name = "VERSION")]
+    emqx_version: Option<Releases>,
     /// Confirm that no client gains a permission by the features that brokerd applies and this
     /// release of EMQX ignores. The output lists them
     #[arg(long)]
@@ -153,26 +152,32 @@ impl Emqx {
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
-        // `Sources` reports a file that cannot be read.
-        let env_texts: Vec<String> = self.env.iter().filter_map(|file| read_text(file).ok()).collect();
-        let release = find_release(self.emqx_version, archive, &env_texts)?;
+        let stated = context::stated_releases(self.emqx_version, archive)?;
         // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.
-        let version = self.emqx_version.map(|named| named.version).or_else(|| archive?.release?.version());
+        let version = stated.and_then(Releases::version);
         let (env_files, is_complete) = (&self.env, self.complete);
         let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
-        let LoadedConfig { mut config, files, gaps, has_base_file } = sources.load(&mut report)?;
+        let LoadedConfig { mut config, files, mut gaps, has_base_file } = sources.load(&mut report)?;
         if archive.is_none() && !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
         }
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
-        let likely_version = if is_newer { Some(Version::Six) } else { version };
+        // `Sources` has reported a file that cannot be read.
+        let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
+        let known = stated.unwrap_or(if is_newer { Releases::OF_6 } else { Releases::ALL });
+        let tags = env_texts.iter().flat_map(|(_, text)| deployment::releases_of_images(text)).collect();
+        let container = Container::read(&env_texts).unwrap_or_else(|unreadable| {
+            // The other reasons, such as an unknown alias, are more exact.
+            gaps.extend(gaps.is_empty().then_some(unreadable));
+            Some(Container::default())
+        });
         let context = EmqxContext {
             paths: &paths,
-            version: likely_version,
-            release: release.unwrap_or(Release::first_of(likely_version)),
-            exact_release: release,
+            version: if is_newer { Some(Version::Six) } else { version },
+            releases: context::possible_releases(known, tags),
+            is_in_container: container.is_some(),
             has_base_file,
             allows_later_features: self.allow_later_features,
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
@@ -188,35 +193,12 @@ impl Emqx {
         let (mut plan, rules) = translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
-        if let Some(ports) = PublishedPorts::read(&env_texts) {
-            ports.apply(&mut plan.listeners, &mut plan.report);
-            if rules.as_ref().is_some_and(|(text, _)| text.contains("\nallow ip 127.")) {
-                plan.report.note(&top, LOOPBACK_RULE_NOTE);
-            }
+        if let Some(container) = container {
+            container.restrict(&mut plan.listeners, &mut plan.report);
         }
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
-}
-
-/// The exact release. An archive is right about it, whereas the tag in a Compose file may be outdated.
-fn find_release(
-    named: Option<NamedVersion>,
-    archive: Option<&Survey>,
-    env_texts: &[String],
-) -> Result<Option<Release>, Failure> {
-    let fits = |release: Release| {
-        named.is_none_or(|named| {
-            Some(named.version) == release.version() && named.release.is_none_or(|it| it == release)
-        })
-    };
-    if let Some(release) = archive.and_then(|archive| archive.release) {
-        let why = format!("the archive is from EMQX {release}, but --emqx-version names another: leave the flag out");
-        return if fits(release) { Ok(Some(release)) } else { Err(Failure::Usage(why)) };
-    }
-    let of_images =
-        env_texts.iter().filter_map(|text| deployment::release_of_image(text)).filter(|release| fits(*release)).min();
-    Ok(named.and_then(|named| named.release).or(of_images))
 }
 
 /// Also returns the text of the ACL file, and the number of rules, if there is such a file.
@@ -234,7 +216,8 @@ fn translate(
         has_user_names,
         has_tenants,
         is_hardened: context.is_hardened,
-        release: context.exact_release,
+        all_has_dollar_topics: context.releases.iter().all(|releases| releases.allow_dollar_topics_to_all()),
+        is_in_container: context.is_in_container,
     };
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };

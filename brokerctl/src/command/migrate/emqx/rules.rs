@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use super::super::filter::{allow_filter, deny_filter, is_shared, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
-use super::context::Release;
 use super::name_patterns::NamePatterns;
-use super::subjects::{InstallationFacts, NameUse, subjects};
+use super::subjects::{InstallationFacts, NameUse, is_loopback, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
 
@@ -17,6 +16,8 @@ pub(super) const MAX_RULES: usize = 100_000;
 const SYSTEM_TOPICS_NOTE: &str = "EMQX may also allow topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
+const LOOPBACK_NOTE: &str = "the loopback address in this rule is left out. It stood for the clients inside EMQX's container, \
+                             but on a host it stands for all local clients. To allow those, add a rule with `ip 127.0.0.1`";
 
 /// What happens if no rule matches.
 pub(super) enum NoMatchPolicy {
@@ -111,6 +112,9 @@ impl Rules {
             } else if !is_exact {
                 let result = if rule.allows { "Parts of it were left out" } else { "It now denies more" };
                 report.warn(&place, format!("brokerd cannot express this rule exactly{}. {result}", self.hint(&term)));
+            }
+            if rule.allows && self.facts.is_in_container && rule.who.any(&is_loopback) {
+                report.note(&place, LOOPBACK_NOTE);
             }
             self.record_catch_alls(start);
             if rule.allows && rule.has_leading_wildcard() && self.lines.len() > start {
@@ -284,8 +288,7 @@ impl Rules {
 
     fn allow_filters(&self, term: &Term) -> Filters {
         if atom(term) == Some("all") {
-            let has_dollars = self.facts.release.is_none_or(Release::allows_dollar_topics_to_all);
-            let filters = if has_dollars { self.with_dollar_filters("#") } else { quoted("#") };
+            let filters = if self.facts.all_has_dollar_topics { self.with_dollar_filters("#") } else { quoted("#") };
             return (Some(filters.clone()), Some(("subscribe", filters)), true);
         }
         // `%c` and `%u` are plain text in EMQX 5, and so are placeholders after `eq`.
@@ -407,7 +410,7 @@ mod tests {
 
     /// The lines without the last one, and the lines of the source that are reported.
     fn rules(text: &str, has_user_names: bool) -> (Vec<String>, Vec<usize>) {
-        let facts = InstallationFacts { has_user_names, has_tenants: false, is_hardened: false, release: None };
+        let facts = InstallationFacts { has_user_names, all_has_dollar_topics: true, ..InstallationFacts::default() };
         let terms = parse_file(text, "acl.conf");
         let (mut rules, mut report) = (Rules::new(facts, terms.iter()), Report::default());
         let translated = terms.and_then(|terms| rules.add(terms, &mut report));

@@ -6,12 +6,12 @@ use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
-use super::context::Version;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
 use super::deployment;
 use super::environment::Environment;
 use super::hocon::Document;
 use super::node::Node;
+use super::releases::Version;
 use crate::failure::Failure;
 
 /// Later layers take precedence. The environment comes after `Main`.

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::super::mountpoint::is_attribute_name;
-use super::context::Release;
 use super::name_patterns::{NamePatterns, literal};
 use super::term::{Term, atom};
 use crate::rules::quoted;
@@ -21,7 +20,7 @@ pub(super) enum NameUse {
 }
 
 /// Facts about the installation that decide which clients a rule matches.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct InstallationFacts {
     /// Whether clients have the user names that they have in EMQX.
     pub(super) has_user_names: bool,
@@ -29,7 +28,10 @@ pub(super) struct InstallationFacts {
     pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
     pub(super) is_hardened: bool,
-    pub(super) release: Option<Release>,
+    /// Whether `{allow, all}` is sure to cover the topics that begin with `$`.
+    pub(super) all_has_dollar_topics: bool,
+    /// Whether only the clients inside EMQX's container have a loopback address.
+    pub(super) is_in_container: bool,
 }
 
 /// The subjects of a rule in brokerd's format, and whether they are exact. Inexact subjects cover fewer clients for an
@@ -76,7 +78,20 @@ pub(super) fn subjects(
         }
         _ => None,
     };
-    exact.map_or_else(unknown, |subjects| (subjects, true))
+    let Some(mut subjects) = exact else { return unknown() };
+    // Outside a container, all clients on the host would match.
+    subjects.retain(|subject| !(allows && facts.is_in_container && is_loopback_subject(subject)));
+    (subjects, true)
+}
+
+/// Whether a term of a rule is a loopback address, or a network of them.
+pub(super) fn is_loopback(term: &Term) -> bool {
+    network(term).is_some_and(|subject| is_loopback_subject(&subject))
+}
+
+fn is_loopback_subject(subject: &str) -> bool {
+    let address = subject.strip_prefix("ip ").and_then(|network| network.split('/').next()?.parse::<IpAddr>().ok());
+    address.is_some_and(|address| address.to_canonical().is_loopback())
 }
 
 /// `kind` is `user` or `client`.

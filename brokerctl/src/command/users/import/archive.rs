@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use files::users::DEMOTED;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{BanOrder, Told};
@@ -64,6 +65,39 @@ impl Chunk {
     }
 }
 
+/// What the archive has, and the options ask for.
+struct Parts {
+    has_users: bool,
+    has_bans: bool,
+    lists: Lists,
+}
+
+impl Parts {
+    fn select(options: &Import, source: &Source, notes: &mut Vec<String>) -> Self {
+        let survey = &source.survey;
+        // With --replace, an empty list takes the earlier rules away.
+        let has_rules = survey.rule_count > 0 || options.replace && survey.has_rule_table;
+        let lists = match source.obstacle_for_rules() {
+            _ if !options.wants(Part::Rules) => Lists::Ignored,
+            _ if !has_rules => Lists::LeftOut,
+            Some(why) => {
+                notes.push(format!("the rules are left out, because {why}. `migrate emqx` writes them"));
+                Lists::LeftOut
+            }
+            None => Lists::Imported,
+        };
+        let has_users = options.wants(Part::Users) && source.user_count() > 0;
+        if has_users {
+            notes.extend(superuser_note(options, source));
+            notes.extend(hash_note(options, source));
+        }
+        if options.replace && lists == Lists::Ignored && survey.has_rule_table {
+            notes.push("the earlier rules still apply. If they have changed in EMQX, repeat `migrate emqx`".into());
+        }
+        Self { has_users, has_bans: options.wants(Part::Bans) && survey.bans + survey.pattern_bans > 0, lists }
+    }
+}
+
 struct Importer<'a> {
     options: &'a Import,
     source: &'a Source,
@@ -73,7 +107,7 @@ struct Importer<'a> {
     kept: usize,
     bans: usize,
     problems: Problems,
-    /// Number of users, superusers and lists of rules that the cluster has beyond the archive.
+    /// Number of users and lists of rules that the cluster has beyond the archive.
     leftovers: usize,
     unresponsive: BTreeMap<String, Told>,
 }
@@ -84,11 +118,11 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     }
     let mut source = Source::open(&options.file, options.chain.as_deref())?;
     source.is_by_client_id |= options.by == NameKind::ClientId;
-    let wants = |part| options.only.is_empty() || options.only.contains(&part);
-    let has_users = wants(Part::Users) && source.user_count() > 0;
+    let mut notes = source.notes();
+    let parts = Parts::select(options, &source, &mut notes);
     let hash = match (&options.hash, &source.hash) {
         (Some(hash), _) | (None, Some(HashSetting::Supported(hash))) => Some(hash.as_str()),
-        (None, Some(HashSetting::Unsupported)) if has_users => {
+        (None, Some(HashSetting::Unsupported)) if parts.has_users => {
             return Err(Failure::Failed(format!("`{}` {UNSUPPORTED_HASH}", options.file.display())));
         }
         (None, _) => None,
@@ -97,59 +131,11 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     let groups: Vec<String> = options.groups.iter().chain(&options.superusers).cloned().collect();
     require_groups(&mut api, &options.whose.tenant, &groups).await?;
     let (users, kept, bans, problems, leftovers, unresponsive) = Default::default();
-    let mut importer = Importer {
-        options,
-        source: &source,
-        api,
-        err: session.err,
-        users,
-        kept,
-        bans,
-        problems,
-        leftovers,
-        unresponsive,
-    };
-    let (mut notes, mut rules) = (source.notes(), 0);
-    // With --replace, an empty list takes the earlier rules away.
-    let mut has_rules =
-        wants(Part::Rules) && (source.survey.rule_count > 0 || options.replace && source.survey.has_rule_table);
-    if has_rules {
-        match source.obstacle_for_rules() {
-            Some(why) => {
-                notes.push(format!("the rules are left out, because {why}. `migrate emqx` writes them"));
-                has_rules = false;
-            }
-            None => rules = source.survey.rule_count,
-        }
-    }
-    if has_users {
-        importer.check_first_users(hash).await?;
-        notes.extend(superuser_note(options, &source));
-        notes.extend(hash_note(options, &source));
-    }
-    if options.replace && !wants(Part::Rules) && source.survey.has_rule_table {
-        notes.push("the earlier rules still apply. If they have changed in EMQX, repeat `migrate emqx`".into());
-    }
-    if has_rules {
-        importer.import_rules(true).await?;
-    }
-    if wants(Part::Bans) && source.survey.bans + source.survey.pattern_bans > 0 {
-        importer.import_bans(has_users || has_rules).await?;
-    }
-    if has_rules && !options.dry_run {
-        importer.import_rules(false).await?;
-    }
-    if options.replace {
-        let lists = match (wants(Part::Rules), has_rules) {
-            (false, _) => Lists::Ignored,
-            (true, false) => Lists::LeftOut,
-            (true, true) => Lists::Imported,
-        };
-        importer.review_stored(wants(Part::Users), lists).await?;
-    }
-    if has_users {
-        importer.import_users(hash).await?;
-    }
+    let err = &mut *session.err;
+    let mut importer =
+        Importer { options, source: &source, api, err, users, kept, bans, problems, leftovers, unresponsive };
+    importer.run(&parts, hash).await?;
+    let rules = if parts.lists == Lists::Imported { source.survey.rule_count } else { 0 };
     let Importer { users, kept, bans, problems, leftovers, unresponsive, .. } = importer;
     for note in &notes {
         writeln!(session.err, "{}", printable(note))?;
@@ -186,6 +172,30 @@ impl ArchiveJson {
 }
 
 impl Importer<'_> {
+    async fn run(&mut self, parts: &Parts, hash: Option<&str>) -> Result<(), Failure> {
+        let has_rules = parts.lists == Lists::Imported;
+        if parts.has_users {
+            self.check_first_users(hash).await?;
+            self.check_superusers().await?;
+        }
+        if has_rules {
+            self.import_rules(true).await?;
+        }
+        if parts.has_bans {
+            self.import_bans(parts.has_users || has_rules).await?;
+        }
+        if has_rules && !self.options.dry_run {
+            self.import_rules(false).await?;
+        }
+        if self.options.replace {
+            self.review_stored(self.options.wants(Part::Users), parts.lists).await?;
+        }
+        if parts.has_users {
+            self.import_users(hash).await?;
+        }
+        Ok(())
+    }
+
     async fn upload(&mut self, rows: &[ImportEntry], kind: &str, is_trial: bool) -> Result<UploadResult, Failure> {
         let options = self.options;
         let mut result = upload_all(&self.api, rows, |rows| options.request(rows, kind, is_trial)).await?;
@@ -347,7 +357,7 @@ impl Importer<'_> {
         if self.source.needs_lower_case_hashes() && has_capitals && !matches!(hash, None | Some("bcrypt" | "plain")) {
             return Err(format!("{place}: left out: this release of EMQX refuses a hash with capital letters"));
         }
-        user.is_superuser &= self.options.superusers.is_some();
+        user.is_superuser = user.is_superuser.filter(|_| self.options.superusers.is_some());
         let (mut row, password) =
             emqx::identity(user, hash, self.options.superusers.as_deref()).map_err(|why| format!("{place}: {why}"))?;
         self.options.complete(&mut row, if self.source.is_by_client_id { NameKind::ClientId } else { NameKind::Name });
@@ -371,14 +381,25 @@ impl Importer<'_> {
         Err(self.stop(&mistakes, true, "the broker refuses its first users. Check --hash"))
     }
 
+    /// Stops before the first change if a user would be a superuser only here.
+    async fn check_superusers(&mut self) -> Result<(), Failure> {
+        let superusers = superusers::read(&mut self.api, &self.options.whose.tenant).await?;
+        if superusers.is_empty() {
+            return Ok(());
+        }
+        let (mut users, mut demoted) = (self.source.users(), Problems::default());
+        while let Some((_, user)) = users.next().await? {
+            if user.is_demoted(&superusers) {
+                demoted.add(format!("user {} {DEMOTED}", shell_quote(&user.user_id)));
+            }
+        }
+        let why = "the archive has fewer superusers than this node";
+        if demoted.count == 0 { Ok(()) } else { Err(self.stop(&demoted, true, why)) }
+    }
+
     async fn import_users(&mut self, hash: Option<&str>) -> Result<(), Failure> {
         let (mut users, mut chunk) = (self.source.users(), Chunk::default());
-        let superusers = superusers::read(&mut self.api, &self.options.whose.tenant).await?;
         while let Some((place, user)) = users.next().await? {
-            if !user.is_superuser && superusers.contains(&user.user_id) {
-                let what = format!("user {} is a superuser here, but not in the archive", shell_quote(&user.user_id));
-                self.list_kept(&format!("{what}. Remove it from `authz.superusers`, and run `brokerctl conf reload`"))?;
-            }
             match self.entry(place, user, hash).map(|row| chunk.push(row)) {
                 Ok(Some(rows)) => self.store_users(rows).await?,
                 Ok(None) => {}

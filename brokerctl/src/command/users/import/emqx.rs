@@ -16,6 +16,9 @@ const PLAIN: &str = "plain";
 pub(super) fn convert(file: UserFile, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
     let mut found = ParsedImport { errors: file.errors, notes: file.notes, ..ParsedImport::default() };
     for (place, user) in file.users {
+        if user.is_superuser == Some(false) {
+            found.ordinary_users.push((place.clone(), user.user_id.clone()));
+        }
         match identity(user, hash, superusers) {
             Ok((row, password)) => found.users.push(ImportEntry { place, row, password }),
             Err(why) => found.errors.push(format!("{place}: {why}")),
@@ -49,7 +52,7 @@ pub(super) fn identity(
         Some(algorithm) => (format!("${algorithm}${salt}${password_hash}"), None),
         None => return Err(NO_ALGORITHM.into()),
     };
-    let groups = groups(is_superuser, superusers)?;
+    let groups = groups(is_superuser == Some(true), superusers)?;
     let about = Some(IdentityAbout { groups, ..IdentityAbout::default() });
     Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
 }

@@ -69,6 +69,9 @@ pub(super) fn read(text: &str, superusers: Option<&str>) -> ParsedImport {
     for (list, users, kind) in lists.into_iter().chain([("auth_clientid", auth_clientid, Some("clientid"))]) {
         for (at, user) in (1..).zip(users) {
             let place = format!("user {at} of `{list}`");
+            if !user.is_superuser.is_null() && files::users::is_superuser(&user.is_superuser) == Ok(false) {
+                found.ordinary_users.push((place.clone(), user.login.clone()));
+            }
             match identity(user, kind, superusers) {
                 Ok((row, password)) => found.users.push(ImportEntry { place, row, password }),
                 Err(why) => found.errors.push(format!("{place}: {why}")),

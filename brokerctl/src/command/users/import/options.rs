@@ -71,6 +71,10 @@ pub(super) enum Part {
 }
 
 impl Import {
+    pub(super) fn wants(&self, part: Part) -> bool {
+        self.only.is_empty() || self.only.contains(&part)
+    }
+
     /// Adds what the options say about every user.
     pub(super) fn complete(&self, user: &mut ImportedIdentity, by: NameKind) {
         let about = user.about.get_or_insert_default();

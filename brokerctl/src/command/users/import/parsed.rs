@@ -32,6 +32,8 @@ impl ImportEntry {
 #[derive(Debug, Default)]
 pub(super) struct ParsedImport {
     pub(super) users: Vec<ImportEntry>,
+    /// The location and the name of each user that the file says is no superuser.
+    pub(super) ordinary_users: Vec<(String, String)>,
     pub(super) groups: Vec<ImportEntry>,
     /// Rules of client ids.
     pub(super) clients: Vec<ImportEntry>,

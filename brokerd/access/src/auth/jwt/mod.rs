@@ -180,7 +180,11 @@ fn read_login(
     let (claims, rules) = (token.claims()?, &applicant.policy.scopes);
     let wanted = &rules.settings.jwt;
     let is_strict = rules.settings.strict;
-    let (username, mut statement) = claims.login(settings, &wanted.optional, wall().as_secs_f64(), is_strict)?;
+    let now = wall().as_secs_f64();
+    let (username, mut statement) = claims.login(settings, &wanted.optional, now, is_strict)?;
+    if wanted.verifies_iat {
+        claims.verify_iat(now, is_strict)?;
+    }
     claims.verify(wanted, given, is_strict)?;
     rules.add_attributes(&mut statement.attributes, |source| match source {
         config::AttributeSource::Claim(name) => claims.scalar(name).map(Into::into),

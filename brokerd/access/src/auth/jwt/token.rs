@@ -88,6 +88,17 @@ impl Claims {
         }
     }
 
+    /// Checks `auth.jwt.verify_iat`.
+    pub(super) fn verify_iat(&self, now: f64, is_strict: bool) -> Result<(), &'static str> {
+        match self.0.get("iat").map(Value::as_f64) {
+            Some(None) => Err("its `iat` is not a number (auth.jwt.verify_iat)"),
+            Some(Some(issued)) if issued > now + clock_skew(is_strict) => {
+                Err("its `iat` is in the future (auth.jwt.verify_iat): check the clock of its issuer")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// The user name and the login. `optional` are the claims that may be missing. An error is the reason to reject the
     /// token.
     pub(super) fn login(
@@ -121,10 +132,9 @@ impl Claims {
         if until.is_some_and(|until| until <= now) {
             return Err("it has expired");
         }
-        let skew = if is_strict { 0.0 } else { MAX_CLOCK_SKEW };
         match number("nbf") {
             Some(None) => return Err("its `nbf` is not a number"),
-            Some(Some(from)) if from > now + skew => return Err("it is not valid yet"),
+            Some(Some(from)) if from > now + clock_skew(is_strict) => return Err("it is not valid yet"),
             _ => {}
         }
         let username = text(&settings.username).map(str::to_owned);
@@ -153,4 +163,8 @@ pub(in crate::auth) fn parse_groups(value: &Value) -> Option<Vec<String>> {
         Value::Array(all) if all.len() <= MAX_GROUPS => all.iter().map(|one| one.as_str().map(str::to_owned)).collect(),
         _ => None,
     }
+}
+
+const fn clock_skew(is_strict: bool) -> f64 {
+    if is_strict { 0.0 } else { MAX_CLOCK_SKEW }
 }

@@ -1,6 +1,8 @@
 //! Reads a list of users in JSON or CSV, from the body or from the file in a form.
 
-use files::users::UserFile;
+use std::collections::BTreeSet;
+
+use files::users::{DEMOTED, User, UserFile};
 use hyper::header::CONTENT_TYPE;
 
 use crate::answer::ApiError;
@@ -11,7 +13,7 @@ const NO_HEADER: &str =
 const SUPERUSER: &str = "is a superuser: use a group with the rule `allow all all #`";
 
 /// The result has no errors.
-pub(super) fn read(call: &Call) -> Result<UserFile, ApiError> {
+pub(super) fn read(call: &Call, superusers: &BTreeSet<String>) -> Result<UserFile, ApiError> {
     let refusal = |why: &str| ApiError::bad_request(format!("nothing was done: {why}"));
     let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let boundary = kind.strip_prefix("multipart/form-data").and_then(|rest| rest.split_once("boundary="));
@@ -23,11 +25,19 @@ pub(super) fn read(call: &Call) -> Result<UserFile, ApiError> {
     let text = files::decode(bytes.to_vec()).map_err(|why| refusal(&format!("the file {why}")))?;
     let file = files::users::read(&text).ok_or_else(|| refusal(NO_HEADER))?;
     let superuser =
-        file.users.iter().find(|(_, user)| user.is_superuser).map(|(place, _)| format!("{place}: {SUPERUSER}"));
+        file.users.iter().find_map(|(place, user)| Some(format!("{place}: {}", contradiction(user, superusers)?)));
     match file.errors.first().or(superuser.as_ref()) {
         Some(why) => Err(refusal(why)),
         None => Ok(file),
     }
+}
+
+/// Only `authz.superusers` decides who is a superuser.
+fn contradiction(user: &User, superusers: &BTreeSet<String>) -> Option<&'static str> {
+    if user.is_demoted(superusers) {
+        return Some(DEMOTED);
+    }
+    (user.is_superuser == Some(true) && !superusers.contains(&user.user_id)).then_some(SUPERUSER)
 }
 
 /// The file in a form (RFC 7578). Its field is `filename`, and must be the only one.
@@ -46,15 +56,13 @@ fn split_once<'a>(bytes: &'a [u8], mark: &[u8]) -> Option<(&'a [u8], &'a [u8])> 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use files::users::User;
-
     use super::*;
 
     fn users(kind: &str, body: &str) -> Result<Vec<User>, String> {
         let headers = [(CONTENT_TYPE, kind.parse().unwrap())].into_iter().collect();
         let (parts, query, body, from) = (Vec::new(), Vec::new(), body.to_owned().into(), [127, 0, 0, 1].into());
-        let file =
-            read(&Call { parts, query, headers, body, caller: None, from }).map_err(|refusal| refusal.message)?;
+        let call = Call { parts, query, headers, body, caller: None, from };
+        let file = read(&call, &BTreeSet::new()).map_err(|refusal| refusal.message)?;
         Ok(file.users.into_iter().map(|(_, user)| user).collect())
     }
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use files::users::User;
 use tokio::sync::mpsc;
 
-use super::super::context::Release;
 use super::super::hashes::hash_option_of;
 use super::super::listener_list;
 use super::super::node::Node;
+use super::super::releases::{Release, Releases};
 use super::super::rules::Rules;
 use super::super::subjects::InstallationFacts;
 use super::super::term::Term;
@@ -150,7 +150,11 @@ impl Source {
             has_user_names: !self.is_by_client_id,
             has_tenants: false,
             is_hardened,
-            release: survey.release,
+            all_has_dollar_topics: survey
+                .release
+                .map(Releases::exactly)
+                .is_some_and(Releases::allow_dollar_topics_to_all),
+            is_in_container: false,
         };
         self.records(Table::Rules, move |fields| {
             Ok(records::rules(fields)?.map(|(owner, rules)| {

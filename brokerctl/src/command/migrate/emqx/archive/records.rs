@@ -36,7 +36,7 @@ pub(super) fn user(fields: &[Term]) -> Result<(&str, User), String> {
         user_id: text(name),
         password_hash: text(hash),
         salt: text(salt),
-        is_superuser: atom(is_superuser) == Some("true"),
+        is_superuser: Some(atom(is_superuser) == Some("true")),
         ..User::default()
     };
     Ok((chain, user))

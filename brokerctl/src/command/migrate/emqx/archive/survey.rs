@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use super::super::context::Release;
 use super::super::hocon::Document;
 use super::super::node::Node;
+use super::super::releases::Release;
 use super::super::rules::{self, MAX_RULES, Terms};
 use super::super::term::Term;
 use super::backup::for_each_record;
@@ -125,9 +125,10 @@ impl Survey {
         }
         let users = self.chains.entry(chain.to_owned()).or_default();
         users.count += 1;
-        users.superuser_count += usize::from(user.is_superuser);
+        let is_superuser = user.is_superuser == Some(true);
+        users.superuser_count += usize::from(is_superuser);
         let is_plain = (1..256).contains(&user.user_id.len()) && !user.user_id.contains(char::is_control);
-        if user.is_superuser && is_plain && users.superusers.len() < MAX_SUPERUSERS {
+        if is_superuser && is_plain && users.superusers.len() < MAX_SUPERUSERS {
             users.superusers.push(user.user_id);
         }
         Ok(())

@@ -12,8 +12,9 @@ pub(super) use self::draft::{BackendRole, Kind};
 use super::super::report::Report;
 use super::super::section::Section;
 use super::connection::Translated;
-use super::context::{EmqxContext, Release};
+use super::context::EmqxContext;
 use super::node::Node;
+use super::releases::Release;
 
 pub(super) struct Backend {
     pub(super) section: Section,
@@ -44,7 +45,8 @@ impl Backend {
         checked?;
         draft.lost.iter().for_each(|why| report.warn(&node.place, *why));
         report.note(&node.place, difference_note(kind, purpose));
-        let needs_lower_case_hashes = draft.has_hexadecimal_hashes && context.release < Release::ANY_CASE_HASHES;
+        let needs_lower_case_hashes =
+            draft.has_hexadecimal_hashes && context.earliest_release() < Release::ANY_CASE_HASHES;
         if needs_lower_case_hashes {
             let why = "a user whose hash has capital letters is refused, as in EMQX before 5.8.5. If your EMQX is later, \
                        remove `auth.lower_case_hashes`";

@@ -1,0 +1,73 @@
+//! A container keeps clients away from EMQX. brokerd may run outside of one.
+
+use tempfile::TempDir;
+use tests::ctl::CtlOutput;
+use tests::packet::Connect;
+use tests::ports;
+use tests::raw::Raw;
+
+use super::{directory, lost_settings, may_publish, one_listener, shell, start, written_config};
+
+const LOGINS: &str =
+    "authentication = [{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
+
+async fn migrate(config: &str, rules: &str, service: &str) -> (TempDir, CtlOutput) {
+    let compose = format!("services:\n  a:\n    image: emqx\n    {service}");
+    let dir = directory(&[("emqx.conf", config), ("acl.conf", rules), ("compose.yaml", &compose)]);
+    let command = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml";
+    let migrated = shell(dir.path(), command).await;
+    (dir, migrated)
+}
+
+#[tokio::test]
+async fn listener_without_login_stays_as_private_as_in_compose() {
+    let internal = "listeners.tcp.internal {bind = 1884, enable_authn = false}\nlisteners.quic.default.enabled = false";
+    for (logins, service, bind) in [
+        (LOGINS, "ports: [\"1883:1883\", \"127.0.0.2:1884:1884\"]", "127.0.0.2:1884"),
+        (LOGINS, "ports: [\"1883:1883\"]", "127.0.0.1:1884"),
+        (LOGINS, "expose: [1883, 1884]", "127.0.0.1:1884"),
+        ("", "restart: always", "127.0.0.1:1884"),
+        (LOGINS, "ports: [\"1883:1883\", \"1884:1884\"]", "0.0.0.0:1884"),
+        (LOGINS, "network_mode: host", "0.0.0.0:1884"),
+        // Port 1883 needs no login either.
+        ("", "ports: [\"1883:1883\"]", "0.0.0.0:1884"),
+    ] {
+        let (dir, migrated) = migrate(&format!("{logins}\n{internal}"), "{allow, all}.", service).await;
+        assert!(written_config(dir.path()).contains(&format!("\nbind = \"{bind}\"")), "{service}: {migrated:?}");
+        let lost = lost_settings(&migrated).concat();
+        assert_eq!((lost.contains("port 1884"), lost.contains("quic")), (bind.starts_with("127"), false), "{lost}");
+    }
+}
+
+#[tokio::test]
+async fn loopback_listener_of_a_container_stays_closed() {
+    let config = format!("{LOGINS}\nlisteners.tcp.internal {{bind = \"127.0.0.1:1884\", enable_authn = false}}");
+    for (service, is_open) in [("ports: [1883, 1884]", false), ("network_mode: host", true)] {
+        let (dir, migrated) = migrate(&config, "{allow, all}.", service).await;
+        assert_eq!(written_config(dir.path()).contains("\nbind = \"127.0.0.1:1884\""), is_open, "{migrated:?}");
+        assert_eq!(lost_settings(&migrated).concat().contains("inside EMQX's container"), !is_open, "{migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn rule_for_loopback_grants_nothing_to_the_host() {
+    let rules = r##"{allow, {ipaddr, "127.0.0.1"}, all, ["one"]}. {allow, {ipaddrs, ["127.0.0.0/8", "::1"]}, all, ["two"]}.
+        {deny, {ipaddr, "127.0.0.1"}, all, ["denied"]}. {allow, all, all, ["open", "denied"]}. {deny, all}."##;
+    for is_in_container in [true, false] {
+        let address = ports::free();
+        let config = one_listener(address).replace("127.0.0.1:", "0.0.0.0:");
+        let service =
+            if is_in_container { format!("ports: [{}]", address.port()) } else { "network_mode: host".into() };
+        let (dir, migrated) = migrate(&config, rules, &service).await;
+        assert_eq!((migrated.code, migrated.stdout.contains("inside EMQX's container")), (0, is_in_container));
+        let written = written_config(dir.path()).replace("0.0.0.0:", "127.0.0.1:");
+        std::fs::write(dir.path().join("new/brokerd.toml"), written).unwrap();
+        let _brokerd = start(dir.path()).await;
+        let mut client = Raw::connect(address, &Connect::v5("c")).await;
+        for (topic, expected) in
+            [("one", !is_in_container), ("two", !is_in_container), ("denied", false), ("open", true)]
+        {
+            assert_eq!(may_publish(&mut client, topic).await, expected, "{topic} {service}");
+        }
+    }
+}
