@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::client_attributes::{self, AttributeSource, ClientAttribute};
+use super::common_name::{self, CommonNameUse};
 use super::history::{self, History};
 use super::http_proxies::{self, HttpProxies};
 use super::jwt_claims::{self, JwtClaims};
@@ -51,6 +52,7 @@ pub struct Extensions {
     /// `None` for the default.
     jwt_refresh_interval: Option<Duration>,
     http_proxies: BTreeMap<(Kind, String), Arc<HttpProxies>>,
+    common_names: BTreeMap<(Kind, String), CommonNameUse>,
     pub(crate) stored: StoredSection,
 }
 
@@ -82,6 +84,14 @@ impl Extensions {
         all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, proxies)| proxies)
     }
 
+    /// `None` if the clients of this listener choose their own names.
+    #[must_use]
+    pub fn common_name_use(&self, listener: &Listener) -> Option<CommonNameUse> {
+        listener.tls.as_ref()?;
+        let mut all = self.common_names.iter();
+        all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, usage)| *usage)
+    }
+
     /// A key that has an effect. A node that ignored it could let tenants reach each other.
     pub(super) fn key_in_use(&self, r: &Reader) -> Option<String> {
         let of_listener = |((kind, name), scope): (&(Kind, String), &ListenerScope)| {
@@ -108,10 +118,15 @@ impl Extensions {
             connection_log_bytes,
             jwt_refresh_interval,
             http_proxies,
+            common_names,
             stored,
         } = self;
         let of_proxies = |((kind, name), proxies): (&(Kind, String), &Arc<HttpProxies>)| {
             let key = if proxies.refuses_others { "refuse_other_proxies" } else { "forwarded_for_from" };
+            format!("listeners.{}.{name}.{key}", kind.name())
+        };
+        let of_names = |((kind, name), usage): (&(Kind, String), &CommonNameUse)| {
+            let key = if usage.is_username { common_name::AS_USERNAME } else { common_name::AS_CLIENT_ID };
             format!("listeners.{}.{name}.{key}", kind.name())
         };
         let others = [
@@ -135,6 +150,7 @@ impl Extensions {
         let mut prefixes = others.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, prefixes)| prefixes);
         let of_listeners =
             listeners.iter().find_map(of_listener).or_else(|| http_proxies.iter().next().map(of_proxies));
+        let of_listeners = of_listeners.or_else(|| common_names.iter().next().map(of_names));
         of_listeners.or_else(|| prefixes.find_map(|prefix| r.first_key_with(prefix)))
     }
 }
@@ -142,6 +158,7 @@ impl Extensions {
 pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
     let mut listeners = BTreeMap::new();
     let mut http_proxies = BTreeMap::new();
+    let mut common_names = BTreeMap::new();
     for ((kind, name), listener) in &mut config.listeners.0 {
         let section = format!("listeners.{}.{name}", kind.name());
         let scope = tenants::read_listener_scope(r, &section);
@@ -149,6 +166,9 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         listeners.insert((*kind, name.clone()), scope);
         if let Some(proxies) = http_proxies::read(r, *kind, &section) {
             http_proxies.insert((*kind, name.clone()), Arc::new(proxies));
+        }
+        if let Some(usage) = common_name::read(r, &section, listener) {
+            common_names.insert((*kind, name.clone()), usage);
         }
     }
     let extensions = Extensions {
@@ -170,6 +190,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
             .filter(|bytes| *bytes != DEFAULT_CONNECTION_LOG_BYTES),
         jwt_refresh_interval: read_jwt_refresh_interval(r),
         http_proxies,
+        common_names,
         stored: stored::read(r),
     };
     check_attributes(r, config, &extensions);

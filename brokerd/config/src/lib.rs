@@ -11,6 +11,7 @@ mod bridge_rules;
 mod bridges;
 mod client_attributes;
 mod client_queues;
+mod common_name;
 mod compat;
 mod discovery;
 mod effect;
@@ -63,6 +64,7 @@ pub use client_attributes::{
     AttributeSource, ClientAttribute, MAX_CLIENT_ATTRIBUTES, attribute_name, is_attribute_name,
 };
 pub use client_queues::ClientQueue;
+pub use common_name::CommonNameUse;
 pub use compat::*;
 pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
 pub use effect::Effect;

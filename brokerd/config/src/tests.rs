@@ -192,6 +192,14 @@ fn invalid_listener_keys_are_refused() {
             ],
             "needs listeners.tls.default.client_ca",
         ),
+        (
+            &[
+                "listeners.tls.default.certificate=/c",
+                "listeners.tls.default.key=/k",
+                "listeners.tls.default.common_name_as_client_id=true",
+            ],
+            "could claim any name",
+        ),
     ] {
         let refusal = load_err(&with_set_flags(sets));
         assert!(refusal.contains(told), "{sets:?}: {refusal}");

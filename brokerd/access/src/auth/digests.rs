@@ -120,6 +120,9 @@ impl Policy {
             all.add(&key("client_ca"), &digest_of(client_cas));
             all.add(&key("require_client_certificate"), &tls.require_client_certificate);
             all.add(&key("crl"), &tls.crl.is_some());
+            let usage = self.extensions().common_name_use(listener).unwrap_or_default();
+            all.add(&key("common_name_as_username"), &usage.is_username);
+            all.add(&key("common_name_as_client_id"), &usage.is_client_id);
         }
     }
 }

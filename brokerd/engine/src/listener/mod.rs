@@ -291,13 +291,16 @@ pub struct Connected {
     port: u16,
     listener: Arc<Listener>,
     stop_count: u32,
+    /// Whether CONNACK must state the client id, because the CONNECT had none [MQTT-3.2.2-16]. Unlike an id that the
+    /// broker makes up, one from a certificate may have a session.
+    pub(crate) has_sent_no_id: bool,
 }
 
 impl Connected {
     fn new(peer: SocketAddr, listener: Arc<Listener>) -> Self {
         listener.shared.connections.fetch_add(1, Ordering::Relaxed);
         let stop_count = listener.shared.stop_count.load(Ordering::Acquire);
-        Self { ip: peer.ip(), port: peer.port(), listener, stop_count }
+        Self { ip: peer.ip(), port: peer.port(), listener, stop_count, has_sent_no_id: false }
     }
     /// Adopts the current configuration of the listener, after a reload.
     pub fn follow_reload(&mut self) {

@@ -282,3 +282,28 @@ async fn listener_on_a_random_port_is_left_out() {
     assert!(migrated.code == 0 && migrated.stdout.contains("random port"), "{migrated:?}");
     assert!(!std::fs::read_to_string(dir.path().join("new/brokerd.toml")).unwrap().contains("listeners.ws"));
 }
+
+#[tokio::test]
+async fn common_name_follows_the_zone_of_each_listener() {
+    let signed = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let (certificate, key) = (signed.cert.pem(), signed.signing_key.serialize_pem());
+    let (id, name) = ("common_name_as_client_id = true", "common_name_as_username = true");
+    let (for_all, required) = ("mqtt.peer_cert_as_clientid = cn", "verify = verify_peer, fail_if_no_peer_cert = true");
+    for (setting, check, expected) in [
+        (for_all, required, Some([true, false])),
+        ("zones.z.mqtt.peer_cert_as_username = cn", required, Some([false, true])),
+        (&format!("{for_all}\nzones.z.mqtt.peer_cert_as_clientid = disabled"), required, Some([false, false])),
+        (for_all, "verify = verify_none", Some([false, false])),
+        (for_all, "verify = verify_peer", None),
+        ("mqtt.peer_cert_as_clientid = dn", required, None),
+    ] {
+        let files = format!("certfile = {certificate:?}, cacertfile = {certificate:?}, keyfile = {key:?}");
+        let setting =
+            format!("zones.z {{}}\n{setting}\nlisteners.ssl.default {{zone = z, ssl_options {{{files}, {check}}}}}");
+        let (dir, _, migrated) = run_migration(&setting, ALLOW_ALL, "").await;
+        let written = written_config(dir.path());
+        let found = written.contains("[listeners.tls.").then(|| [id, name].map(|key| written.contains(key)));
+        assert_eq!((found, migrated.code == 0), (expected, expected.is_some()), "{migrated:?}");
+        check_config(dir.path()).await;
+    }
+}

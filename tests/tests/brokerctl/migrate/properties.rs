@@ -83,7 +83,7 @@ const EMQX_SETTINGS: [(&str, &str, Option<&str>); 56] = [
     ("streams.enable", "true", None),
     ("rule_engine.rules.rN", "{sql = hunter2}", None),
     ("zones.default.authorization.no_match", "allow", None),
-    ("zones.default.mqtt.peer_cert_as_username", "cn", None),
+    ("zones.default.mqtt.peer_cert_as_username", "md5", None),
 ];
 
 const SECTIONS: [&str; 11] = [

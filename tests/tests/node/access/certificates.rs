@@ -17,10 +17,15 @@ async fn start(options: NodeOptions, devices: &[&str]) -> (Node, tempfile::TempD
     let directory = tempfile::tempdir().unwrap();
     let mut authorities = String::new();
     for name in [&["server"], devices].concat() {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        std::fs::write(directory.path().join(format!("{name}.pem")), made.cert.pem()).unwrap();
-        std::fs::write(directory.path().join(format!("{name}.key")), made.signing_key.serialize_pem()).unwrap();
-        authorities += &made.cert.pem();
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        let field = if name == "nameless" { rcgen::DnType::OrganizationName } else { rcgen::DnType::CommonName };
+        params.distinguished_name.push(field, name);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap().pem();
+        std::fs::write(directory.path().join(format!("{name}.pem")), &certificate).unwrap();
+        std::fs::write(directory.path().join(format!("{name}.key")), key.serialize_pem()).unwrap();
+        authorities += &certificate;
     }
     std::fs::write(directory.path().join("all.pem"), authorities).unwrap();
     let file = |name: &str| directory.path().join(name).display().to_string();
@@ -119,4 +124,47 @@ async fn tenants_separate_users_with_one_name() {
     let disabled = node.ctl().run(&["users", "disable", "ann", "--tenant", "acme"]).await.ok();
     assert_eq!(disabled["nodes"][0]["closed"], 1, "{disabled}");
     assert_eq!(client.expect_close().await, Some(0x87));
+}
+
+#[tokio::test]
+async fn common_name_replaces_the_client_id() {
+    let options = NodeOptions::single("n1").set("listeners.tls.devices.common_name_as_client_id", "true");
+    let (node, directory) = start(options, &["pump", "nameless", "a\u{1}b"]).await;
+    let secret = node.ctl().run(&["users", "add", "fleet"]).await.ok()["secret"].as_str().unwrap().to_owned();
+    let (pump, login) = (client(directory.path(), "pump"), |id| Connect::v5(id).login("fleet", &secret));
+    let (code, _, mut first) = connect(&node, &pump, &login("fan")).await;
+    assert_eq!(code, 0);
+    let shown = async |id| node.ctl().run(&["clients", "show", id]).await.code;
+    assert_eq!([shown("pump").await, shown("fan").await], [0, 4]);
+
+    // A client without an id learns it, and takes the session of that id over.
+    let (code, _, mut second) = connect(&node, &pump, &login("")).await;
+    let mut rest = [0; 200];
+    let length = within_max_wait("the properties", second.read(&mut rest)).await.unwrap();
+    assert!(code == 0 && rest[..length].windows(7).any(|bytes| bytes == b"\x12\0\x04pump"), "{rest:?}");
+    let mut earlier = Vec::new();
+    within_max_wait("the takeover", first.read_to_end(&mut earlier)).await.ok();
+    assert!(earlier.contains(&0x8e) && !earlier.windows(4).any(|bytes| bytes == b"pump"), "{earlier:?}");
+
+    for name in ["nameless", "a\u{1}b"] {
+        assert_eq!(connect(&node, &client(directory.path(), name), &login("pump")).await.0, 0x87, "{name}");
+    }
+    node.ctl().run(&["banned", "add", "clientid", "pump"]).await.ok();
+    assert_eq!(connect(&node, &pump, &login("fan")).await.0, 0x8a);
+}
+
+#[tokio::test]
+async fn common_name_as_user_name_still_needs_the_password() {
+    let options = NodeOptions::single("n1").set("listeners.tls.devices.common_name_as_username", "true");
+    let (node, directory) = start(options, &["pump"]).await;
+    let add = async |name| node.ctl().run(&["users", "add", name]).await.ok()["secret"].as_str().unwrap().to_owned();
+    let (own, other) = (add("pump").await, add("fan").await);
+    let pump = client(directory.path(), "pump");
+    for (login, code) in [
+        (Connect::v5("c").login("fan", &own), 0),
+        (Connect::v5("c").login("fan", &other), 0x86),
+        (Connect::v5("c"), 0x86),
+    ] {
+        assert_eq!(connect(&node, &pump, &login).await.0, code);
+    }
 }

@@ -9,13 +9,13 @@ use super::super::security::Security;
 use super::super::toml_text::{toml_list, toml_string};
 use super::authentication::{Authentication, Chain, DATABASE};
 use super::context::EmqxContext;
-use super::leftovers;
 use super::listener_list::{DEFAULT_LISTENERS, is_enabled, named};
 use super::node::Node;
 use super::proxies::AddressUse;
 use super::scopes::Scopes;
 use super::sources::resolve;
 use super::values::{boolean, number, rate};
+use super::{common_names, leftovers};
 
 /// The keys in EMQX and in brokerd, and brokerd's maximum.
 const RATE_LIMIT_KEYS: [(&str, &str, u64); 3] = [
@@ -102,16 +102,17 @@ impl Reader<'_> {
                 .keys
                 .extend(node.read(from, rate).filter(|rate| *rate > 0).map(|it| (to, it.min(max).to_string())));
         }
+        if matches!(kind, "ssl" | "wss") {
+            self.translate_tls(&mut listener, node, report);
+        }
+        let zone = node.read("zone", Some).unwrap_or("default").to_owned();
+        common_names::apply(&mut listener, self.config, &zone, report);
         self.set_authentication(&mut listener, node, self.authentication.chain_of(kind, name), report);
         self.scopes.apply(&mut listener, node, self.authentication, report);
         if is_websocket {
             translate_websocket(&mut listener, node);
             self.addresses.apply(&mut listener, node, report);
         }
-        if matches!(kind, "ssl" | "wss") {
-            self.translate_tls(&mut listener, node, report);
-        }
-        let zone = node.read("zone", Some).unwrap_or("default").to_owned();
         let unsupported = leftovers::check(node, &["listeners", kind, name], report);
         listener.close_with_reasons(report, &unsupported);
         (listener, zone)
@@ -134,6 +135,7 @@ impl Reader<'_> {
     fn set_authentication(&self, listener: &mut Listener, node: &Node, chain: &Chain, report: &mut Report) {
         let logins = self.authentication;
         let mode = node.read_one_of("enable_authn", &["true", "false", "quick_deny_anonymous"]).unwrap_or("true");
+        let mode = if mode != "false" && common_names::gives_user_names(listener) { "true" } else { mode };
         let has_authenticator = !chain.sources.is_empty() || !chain.closed.is_empty();
         let is_public = mode == "false" || mode == "true" && !has_authenticator && !self.context.is_hardened;
         listener.security = Security { allow_anonymous: Some(is_public), ..Security::default() };

@@ -9,6 +9,7 @@ mod authorization;
 mod backends;
 mod bans;
 mod cluster;
+mod common_names;
 mod connection;
 mod container;
 mod context;

@@ -7,7 +7,7 @@ use super::super::global::GlobalSettings;
 use super::super::listener::Listener;
 use super::super::report::{Remark, Report};
 use super::node::Node;
-use super::{features, leftovers, mqtt};
+use super::{common_names, features, leftovers, mqtt};
 
 const DEFAULT: &str = "default";
 
@@ -60,6 +60,7 @@ fn translate(config: &Node, name: &str, common: &GlobalSettings, has_users: bool
     };
     closed.extend(merged.err().map(|why| Remark::at(config.place_of("zones"), format!("`zones.{name}`: {why}"))));
     view.get("zones").filter(|zones| zones.is_object()).into_iter().for_each(Node::consume);
+    common_names::consume(&view);
     mqtt::read(&view, &mut global, report);
     features::read(&view, has_users, &mut global, report);
     closed.extend(leftovers::check(&view, &[], report));

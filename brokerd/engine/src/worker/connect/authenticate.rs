@@ -78,7 +78,7 @@ impl AuthExchange<'_> {
         if let Some(name) = proven.principal.name() {
             self.negotiated.username = Some(name.into()); // not the user name of the CONNECT, which may differ
         }
-        if connack_fits(self.negotiated) { Ok(proven) } else { Err(None) }
+        if connack_fits(self.negotiated, self.connected) { Ok(proven) } else { Err(None) }
     }
 
     async fn read_auth(

@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::connect::authenticate::AuthExchange;
+use crate::worker::connect::common_name::CommonName;
 use crate::worker::connect::refuse::refuse;
 use crate::worker::connect::transport_layers::set_up_layers;
 use crate::worker::connect::{admission, attach, authenticate};
@@ -78,7 +79,7 @@ async fn receive_connect(
         }
     };
     let came = Instant::now();
-    let (mut negotiated, proof) = match parse_connect(shard, &connected, greeting.packet()) {
+    let (mut negotiated, proof) = match parse_connect(shard, (&mut connected, &transport), greeting.packet()) {
         Ok(understood) => understood,
         Err((recipient, refusal)) => {
             let limits = limits(shard, &connected);
@@ -206,7 +207,7 @@ pub(crate) fn limits_before_connack(shard: &ShardHandle, connected: &Connected) 
 /// client accepts none.
 fn parse_connect(
     shard: &ShardHandle,
-    connected: &Connected,
+    (connected, transport): (&mut Connected, &Transport),
     packet: &[u8],
 ) -> Result<(Negotiated, LoginMethod), (Option<Recipient>, Refusal)> {
     let limits = limits(shard, connected);
@@ -237,16 +238,21 @@ fn parse_connect(
         // Some clients always send the field. On other listeners, an empty name is a wrong name.
         connect.username = connect.username.filter(|name| !name.is_empty());
     }
+    let maximum_packet_size = connect.maximum_packet_size.unwrap_or(u32::MAX);
+    let recipient = Recipient { maximum_packet_size, ..Recipient::of(connect.version) };
+    let refused = |refusal| (Some(recipient), refusal);
+    connected.has_sent_no_id = connect.client_id.is_empty();
+    let common_name =
+        CommonName::read(&shard.shared().access, &connected.through().config, transport).map_err(refused)?;
+    if let Some(common_name) = &common_name {
+        common_name.apply(&mut connect);
+    }
     shard.log().connecting(connected, &connect);
     let who = ClientNames { client_id: connect.client_id, username: connect.username };
     let topic = connect.will.as_ref().and_then(|will| shard.shared().rewrite.topic(will.topic, who));
     if let (Some(will), Some(topic)) = (&mut connect.will, &topic) {
         will.topic = topic;
     }
-    let refused = |refusal| {
-        let maximum_packet_size = connect.maximum_packet_size.unwrap_or(u32::MAX);
-        (Some(Recipient { maximum_packet_size, ..Recipient::of(connect.version) }), refusal)
-    };
     let sources = &connected.through().config.sources;
     let mechanism = connect.authentication_method.map(|method| authenticate::find_mechanism(&shard, sources, method));
     let mechanism = mechanism.transpose().map_err(refused)?;
@@ -261,7 +267,7 @@ fn parse_connect(
         };
         refused(Refusal { reason, text, cause: None })
     })?;
-    if !connack_fits(&negotiated) {
+    if !connack_fits(&negotiated, connected) {
         return Err((None, Violation::AnswerTooLarge.into()));
     }
     let who =
@@ -280,8 +286,9 @@ fn parse_connect(
 
 /// Whether CONNACK fits into the client's Maximum Packet Size [MQTT-3.1.2-24]. Checked before the client can take over
 /// a session.
-pub(crate) fn connack_fits(negotiated: &Negotiated) -> bool {
-    let connack = negotiated.connack(false);
+pub(crate) fn connack_fits(negotiated: &Negotiated, connected: &Connected) -> bool {
+    let mut connack = negotiated.connack(false);
+    connack.assigned_client_id = connected.has_sent_no_id.then_some(&*negotiated.client_id);
     codec::connack(&mut Vec::new(), negotiated.version, &connack, negotiated.maximum_packet_size)
 }
 

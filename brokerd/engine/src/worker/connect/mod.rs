@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod attach;
 pub(crate) mod authenticate;
+mod common_name;
 mod earlier_wills;
 mod forwarded;
 pub(crate) mod handshake;

@@ -80,6 +80,7 @@ impl Shard {
         }
         let mountpoint = identity.mountpoint().cloned();
         let mut terms = negotiated.clone();
+        terms.is_assigned |= connected.has_sent_no_id;
         if terms.is_assigned {
             terms.client_id = identity.own_client_id(&negotiated.client_id).into();
         }
