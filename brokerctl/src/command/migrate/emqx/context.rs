@@ -38,10 +38,7 @@ pub(super) fn stated_releases(named: Option<Releases>, archive: Option<&Survey>)
 }
 
 /// A tag may be outdated, so it only narrows what is known already.
-pub(super) fn possible_releases(known: Releases, mut tags: Vec<Releases>) -> Vec<Releases> {
-    tags.retain(|tag| known.contains(*tag));
-    if tags.is_empty() {
-        tags.push(known);
-    }
-    tags
+pub(super) fn possible_releases(known: Releases, of_images: impl Iterator<Item = Releases>) -> Vec<Releases> {
+    let narrowed: Vec<_> = of_images.map(|releases| if known.contains(releases) { releases } else { known }).collect();
+    if narrowed.is_empty() { vec![known] } else { narrowed }
 }

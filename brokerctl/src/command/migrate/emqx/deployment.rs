@@ -5,11 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use serde::Deserialize;
-
 use super::super::report::{Location, Remark};
 use super::environment::{PREFIX, is_setting, parse_assignment};
-use super::releases::Releases;
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
@@ -92,24 +89,6 @@ pub(super) fn without_other_services(text: &str) -> String {
         }
     }
     lines.join("\n")
-}
-
-/// The releases in the tags of EMQX's images, such as `emqx/emqx:5.8`.
-pub(super) fn releases_of_images(text: &str) -> Vec<Releases> {
-    #[derive(Deserialize)]
-    struct HelmValues {
-        image: HelmImage,
-    }
-    #[derive(Deserialize)]
-    struct HelmImage {
-        tag: String,
-    }
-    let images = files::lines(text).map(|(_, line)| yaml_entry(line)).filter(|it| it.0 == "image" && is_emqx(it.1));
-    // The default of a variable, as in `${VERSION:-5.8}`, is the best evidence that there is.
-    let tags = images.filter_map(|(_, image)| image.rsplit('/').next()?.split('@').next()?.rsplit(':').next());
-    let helm = serde_saphyr::from_str::<HelmValues>(text).ok();
-    let tags = tags.chain(helm.iter().map(|values| &*values.image.tag));
-    tags.filter_map(|tag| Releases::of_tag(tag.trim_start_matches('-'))).collect()
 }
 
 /// The lines of each Compose service with EMQX's image, or else of each with its settings or files.

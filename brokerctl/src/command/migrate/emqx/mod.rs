@@ -20,6 +20,7 @@ mod environment;
 mod features;
 mod hashes;
 mod hocon;
+mod images;
 mod inline_files;
 mod integration;
 mod jwt;
@@ -40,31 +41,23 @@ mod sources;
 mod subjects;
 mod term;
 mod tls;
+mod translation;
 mod values;
 mod zones;
 
 use std::path::PathBuf;
 
 use self::archive::{Survey, is_archive};
-use self::authentication::Authentication;
-use self::authorization::{Authorization, RuleFiles};
+use self::authorization::RuleFiles;
 use self::container::Container;
 use self::context::EmqxContext;
-use self::later_features::Translation;
-use self::node::Node;
-use self::proxies::AddressUse;
 use self::releases::{Releases, Version};
-use self::scopes::Scopes;
 use self::sources::{LoadedConfig, Sources};
-use self::subjects::{InstallationFacts, NameUse};
 use super::directory::Directory;
-use super::global::GlobalSettings;
 use super::lines::read_text;
 use super::outcome::MigrationResult;
 use super::paths::{Mappings, Paths};
-use super::plan::MigrationPlan;
 use super::report::{Location, Remark, Report};
-use super::security::{Security, UserImport};
 use crate::failure::Failure;
 use crate::session::CommandContext;
 
@@ -77,9 +70,6 @@ const SINCE_EMQX_6: [&str; 6] = [
     "node.default_listener_address",
     "security_profile",
 ];
-
-const SESSION_OWNER_NOTE: &str =
-    "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
 
 /// Generate a configuration and rules from EMQX 5 or 6
 ///
@@ -168,7 +158,7 @@ impl Emqx {
         // `Sources` has reported a file that cannot be read.
         let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
         let known = stated.unwrap_or(if is_newer { Releases::OF_6 } else { Releases::ALL });
-        let tags = env_texts.iter().flat_map(|(_, text)| deployment::releases_of_images(text)).collect();
+        let tags = env_texts.iter().flat_map(|(_, text)| images::releases(text));
         let container = Container::read(&env_texts).unwrap_or_else(|unreadable| {
             // The other reasons, such as an unknown alias, are more exact.
             gaps.extend(gaps.is_empty().then_some(unreadable));
@@ -191,7 +181,7 @@ impl Emqx {
             archive,
             may_lack_namespaces: !self.no_namespace_rules && context.version != Some(Version::Five),
         };
-        let (mut plan, rules) = translate(&config, rule_files, &context, report);
+        let (mut plan, rules) = translation::translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
         if let Some(container) = container {
@@ -200,75 +190,4 @@ impl Emqx {
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
     }
-}
-
-/// Also returns the text of the ACL file, and the number of rules, if there is such a file.
-fn translate(
-    config: &Node,
-    files: RuleFiles<'_>,
-    context: &EmqxContext<'_>,
-    mut report: Report,
-) -> (MigrationPlan, Option<(String, usize)>) {
-    let authentication = Authentication::read(config, context, &mut report);
-    let mut common = GlobalSettings::without_byte_limit();
-    let scopes = Scopes::read(config, &authentication, &mut common);
-    let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
-    let facts = InstallationFacts {
-        has_user_names,
-        has_tenants,
-        is_hardened: context.is_hardened,
-        all_has_dollar_topics: context.releases.iter().all(|releases| releases.allow_dollar_topics_to_all()),
-        is_in_container: context.is_in_container,
-    };
-    let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
-    let files = RuleFiles { may_lack_namespaces, ..files };
-    let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
-    let addresses = AddressUse::find(config, &authorization.rules, files.archive);
-    let reader = listeners::Reader { config, context, authentication: &authentication, scopes: &scopes, addresses };
-    let mut listeners = reader.read(&mut report);
-    common.needs_lower_case_hashes = authentication.needs_lower_case_hashes;
-    if authentication.has_external_sources() {
-        common.set("authz", "trust_login", true);
-    }
-    let uses = |placeholder| {
-        authorization.backends_use(placeholder)
-            || config.get("auto_subscribe").is_some_and(|it| it.mentions(placeholder))
-    };
-    let mounting = |placeholder: &'static str| {
-        let all = listeners.iter().map(|(listener, _)| listener);
-        all.filter(move |listener| listener.mountpoint.as_ref().is_some_and(|it| it.contains(placeholder)))
-    };
-    let mounts_token_names = mounting("${username}").any(|listener| authentication.accepts_tokens(listener));
-    let names = if uses("${username}") || mounts_token_names || scopes.uses_user_names() {
-        NameUse::Decisive
-    } else {
-        authorization.rules.name_use()
-    };
-    let uses_client_ids = uses("${clientid}")
-        || mounting("${clientid}").next().is_some()
-        || authentication.uses_client_ids()
-        || authorization.rules.uses_client_ids();
-    let translation =
-        Translation { logins: &authentication, permissions: &authorization, has_base_file: context.has_base_file };
-    let later_features = later_features::check(&translation, context, &config.place, &mut report);
-    let Authorization { rules, has_file, needs_import, backends, .. } = authorization;
-    let import = authentication.database.as_ref().map(|database| {
-        report.warn(database.place, database.import_hint(files.archive, needs_import));
-        report.note(database.place, SESSION_OWNER_NOTE);
-        UserImport { place: database.place.clone(), file: None }
-    });
-    let has_cluster = cluster::read(config, &mut common, &mut report);
-    let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
-    closed.extend(later_features);
-    closed.extend(scopes.check_tenants(uses_client_ids, import.is_some(), &mut report));
-    closed.extend(bans::read(files.archive, &authentication, &config.place, &mut common, &mut report));
-    let global = zones::resolve(config, &mut listeners, &common, import.is_some(), &mut report);
-    let mut listeners: Vec<_> = listeners.into_iter().map(|(listener, _)| listener).collect();
-    listeners.iter_mut().for_each(|listener| listener.closed.extend(closed.iter().cloned()));
-    report.lost.extend(closed);
-    let sources = authentication.default_sources().to_vec();
-    let sections = authentication.finish(names, &mut report).into_iter().chain(backends).chain(sections).collect();
-    let security = Security { import, sources, ..Security::default() };
-    let plan = MigrationPlan { listeners, bridges: Vec::new(), sections, global, security, has_cluster, report };
-    (plan, has_file.then(|| rules.acl_file_text()))
 }

@@ -1,0 +1,54 @@
+//! What the images in a Compose, Helm or Kubernetes file say about the release of EMQX.
+
+use serde::Deserialize;
+
+use super::deployment::{is_emqx, yaml_entry};
+use super::releases::Releases;
+
+#[derive(Deserialize)]
+struct HelmValues {
+    image: HelmImage,
+}
+
+#[derive(Deserialize)]
+struct HelmImage {
+    repository: Option<String>,
+    tag: String,
+}
+
+/// The releases that may run. A tag such as `latest` stands for all.
+pub(super) fn releases(text: &str) -> Vec<Releases> {
+    let mut found = Vec::new();
+    for (_, line) in files::lines(text) {
+        let (key, image) = yaml_entry(line);
+        if key != "image" || !is_emqx(image) {
+            continue;
+        }
+        let name = image.rsplit('/').next().and_then(|name| name.split('@').next()).unwrap_or_default();
+        let tag = name.rsplit(':').next().unwrap_or_default().trim_start_matches('-');
+        found.push(Releases::of_tag(tag).unwrap_or(Releases::ALL));
+        // In `${VERSION:-5.8}`, the default may apply or not.
+        if name.contains('}') {
+            found.push(Releases::ALL);
+        }
+    }
+    if let Ok(HelmValues { image }) = serde_saphyr::from_str(text)
+        && image.repository.as_deref().is_none_or(is_emqx)
+    {
+        found.extend(Releases::of_tag(&image.tag));
+    }
+    found
+}
+
+#[test]
+fn uncertain_tags_stand_for_all_releases() {
+    for (text, expected) in [
+        ("image: \"registry:5000/emqx/emqx:5.8.9-elixir\"", &["5.8.9"][..]),
+        ("image: emqx:5.8\nimage: emqx\nimage: redis:6", &["5.8", "5 or 6"]),
+        ("image: emqx:${TAG:-5.10.4}", &["5.10.4", "5 or 6"]),
+        ("image: {repository: emqx/emqx, tag: 5.10}", &["5.10"]),
+        ("image: {repository: shop, tag: 6.2.1}", &[]),
+    ] {
+        assert_eq!(Vec::from_iter(releases(text).iter().map(Releases::to_string)), expected, "{text}");
+    }
+}
