@@ -192,7 +192,7 @@ impl<'r> Driver<'r> {
             has_news |= reported.map_err(|failure| self.on_target_lost(failure)).unwrap_or(true);
         }
         if let LocalLink::Open(queue) = &mut self.queue {
-            let reported = queue.feed_packets(&mut self.machine, &self.runner.shared, now);
+            let reported = queue.feed_packets(&mut self.machine, now);
             has_news |= reported.map_err(|failure| self.on_queue_lost(failure)).unwrap_or(true);
         }
         if let LocalLink::Open(link) = &mut self.dead_letters {

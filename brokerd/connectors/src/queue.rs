@@ -13,7 +13,7 @@ use brokerd_base::time::wall_millis;
 use brokerd_config::{self as config, Bridge, Target};
 use brokerd_engine::listener::Clients;
 use brokerd_engine::transport::StdSocket;
-use brokerd_engine::worker::BRIDGE_NOTES;
+use brokerd_engine::worker::{BRIDGE_NOTES, RETAINED_LIMIT_FOR_BRIDGES};
 use mqtt::codec::client::{self, ConnectOut, ServerPacket, SubscribeOut};
 use mqtt::codec::{self, MAX_PACKET_LEN};
 use mqtt::packet::{Ack, AckKind, Publish};
@@ -222,14 +222,14 @@ impl Queue {
     }
 
     /// Passes received packets to the state machine. Returns whether there were any.
-    pub(super) fn feed_packets(&mut self, machine: &mut Machine, shared: &Shared, now: Time) -> Result<bool, Failure> {
+    pub(super) fn feed_packets(&mut self, machine: &mut Machine, now: Time) -> Result<bool, Failure> {
         let mut refusal = None;
         let has_news = self.link.process_packets(|packet| {
             match packet {
                 ServerPacket::Publish(_) if !machine.reads_queue() => return false,
                 ServerPacket::Publish(publish) => machine.queued(publish.packet_id, envelope_of(&publish, now)),
                 ServerPacket::Ack(ack) if ack.kind == AckKind::PubComp => machine.completed(ack.packet_id),
-                ServerPacket::Ack(ack) => machine.published(ack.packet_id, check_ack(&ack, shared)),
+                ServerPacket::Ack(ack) => machine.published(ack.packet_id, check_ack(&ack)),
                 other => refusal = refusal.take().or_else(|| check_suback(&mut self.pending, &other).err()),
             }
             true
@@ -245,22 +245,18 @@ fn check_suback(asked: &mut VecDeque<String>, packet: &ServerPacket<'_>) -> Resu
     Err(Failure::misconfigured(format!("this broker refuses the subscription to `{filter}`: {reason}")))
 }
 
-fn check_ack(ack: &Ack<'_>, shared: &Shared) -> Result<(), Failure> {
-    let text = ack.reason.text();
-    let is_about_message = match ack.reason {
-        reason if !reason.is_error() => return Ok(()),
-        ReasonCode::NotAuthorized | ReasonCode::TopicNameInvalid | ReasonCode::PayloadFormatInvalid => true,
-        // One retained message too many must not block all others.
-        ReasonCode::QuotaExceeded => {
-            shared.workers.full_queues().is_empty()
-                && shared.retained.counts().messages >= shared.retained.limits().max_messages
+fn check_ack(ack: &Ack<'_>) -> Result<(), Failure> {
+    let refused = |why: &str| Err(Failure::new(Kind::Refused, format!("this broker refuses it: {why}")));
+    match ack.reason {
+        reason if !reason.is_error() => Ok(()),
+        ReasonCode::NotAuthorized | ReasonCode::TopicNameInvalid | ReasonCode::PayloadFormatInvalid => {
+            refused(ack.reason.text())
         }
-        _ => false,
-    };
-    Err(match is_about_message {
-        true => Failure::new(Kind::Refused, format!("this broker refuses it: {text}")),
-        false => Failure::later(format!("this broker refuses messages for now: {text}")),
-    })
+        RETAINED_LIMIT_FOR_BRIDGES => {
+            refused("quota exceeded by its retained messages (`persistence.max_retained`, `max_retained_bytes`)")
+        }
+        reason => Err(Failure::later(format!("this broker refuses messages for now: {}", reason.text()))),
+    }
 }
 
 fn envelope_of(publish: &Publish<'_>, now: Time) -> Envelope {

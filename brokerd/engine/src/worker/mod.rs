@@ -30,7 +30,7 @@ pub use parts::delayed::delayed_topic;
 pub use parts::intake::EchoCheck;
 pub use parts::tenants::tenant::TenantUsage;
 pub use sessions::history::RefusedRequest;
-pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS};
+pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS, RETAINED_LIMIT_FOR_BRIDGES};
 #[doc(hidden)]
 pub use shard::history::HistoryStatus;
 pub use shard::operate::Redirect;

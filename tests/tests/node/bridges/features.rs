@@ -56,6 +56,39 @@ async fn fetched_message_is_retained_above_the_payload_limit() {
 }
 
 #[tokio::test]
+async fn fetched_message_that_cannot_be_retained_blocks_no_other() {
+    for (key, limit) in [("persistence.max_retained", "1"), ("persistence.max_retained_bytes", "4000")] {
+        let hub = Node::start(NodeOptions::single("hub")).await;
+        let node = Node::start(bridged(hub.mqtt(), "'a/# both 2'").set(key, limit)).await;
+        let (mut device, mut office) =
+            (client(&node, "device", "a/plain", 1).await, client(&hub, "office", "x", 1).await);
+        wait_for_row(&node, "state", "up").await;
+        for (topic, qos) in [("a/1", 1), ("a/2", 1), ("a/3", 2)] {
+            office.publish_retained(topic, &[b'x'; 2500], qos).await;
+        }
+        office.publish("a/plain", b"later", 1).await;
+        assert_eq!(device.receive().await.text(), "later");
+        wait_for_row(&node, "rejected", 2).await;
+        let rejected = node.ctl().run(&["bridges", "rejected", "cloud"]).await.ok().to_string();
+        assert!(rejected.contains("max_retained_bytes"), "{rejected}");
+    }
+}
+
+#[tokio::test]
+async fn message_above_the_payload_limit_of_the_hub_blocks_no_other() {
+    let hub = Node::start(NodeOptions::single("hub").set("persistence.max_retained_payload", "3")).await;
+    let node = Node::start(bridged(hub.mqtt(), "'a/#'")).await;
+    let (mut device, mut office) = (client(&node, "device", "x", 1).await, client(&hub, "office", "a/plain", 1).await);
+    device.publish_retained("a/state", b"larger", 1).await;
+    // More than the window of the bridge.
+    for number in 0..1100 {
+        device.publish("a/plain", number.to_string().as_bytes(), 1).await;
+    }
+    while office.receive().await.text() != "1099" {}
+    wait_for_row(&node, "rejected", 1).await;
+}
+
+#[tokio::test]
 async fn retain_can_be_cleared_and_the_session_can_be_clean() {
     let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = client(&hub, "office", "a/#", 1).await;

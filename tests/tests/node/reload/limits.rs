@@ -85,7 +85,7 @@ async fn payload_above_the_limit_is_retained_on_no_node() {
     reader.subscribe("a", 1).await;
     first.reload("persistence.max_retained_payload = 100").await;
     assert_eq!(publish(&mut device, "a", 100, true).await, 0);
-    assert_eq!(publish(&mut device, "a", 101, true).await, QUOTA_EXCEEDED);
+    assert_eq!(publish(&mut device, "a", 101, true).await, 0x83);
     // Its publisher cannot be told, so this one is still delivered.
     device.send(&PublishOut { retain: true, ..PublishOut::new("a", &[b'x'; 102], 0, 0) }.encode(Version::V5)).await;
     assert_eq!([reader.receive().await.payload.len(), reader.receive().await.payload.len()], [100, 102]);

@@ -19,6 +19,10 @@ pub(crate) const NEEDS_RECEIPT: u8 = 1 << 7;
 pub const DEAD_LETTERS: &str = "/rejected";
 /// A bridge stores its notes as subscriptions that begin with this. They receive no messages.
 pub const BRIDGE_NOTES: &str = "$bridge/notes/";
+/// Tells a bridge of this broker that only this message is refused, because it cannot be retained. 0x97 would make the
+/// bridge wait, with all later messages.
+#[doc(hidden)]
+pub const RETAINED_LIMIT_FOR_BRIDGES: mqtt::ReasonCode = mqtt::ReasonCode::UnspecifiedError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct CustomQueues {

@@ -61,7 +61,7 @@ pub(super) enum Refusal {
     /// The node cannot accept an output of a rule.
     OutputRefused(ReasonCode),
     RetainedLimit,
-    /// An operator's message is too large to be retained.
+    /// Unlike a full store, this is no reason to try again.
     RetainedPayload,
 }
 
@@ -265,7 +265,7 @@ fn refuse_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) ->
     let Some(entry) = shard.sessions.at_mut(slot) else { return Ok(()) };
     let is_refused = origin.learns_of_retained_limit();
     entry.history.record_refusal("publish", message.topic(), if is_refused { "refused" } else { "not retained" }, &why);
-    if is_refused { Err(Refusal::RetainedLimit) } else { Ok(()) }
+    if is_refused { Err(Refusal::RetainedPayload) } else { Ok(()) }
 }
 
 #[inline(never)]

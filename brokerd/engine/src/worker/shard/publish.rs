@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::worker::parts::delayed::OPERATOR_CLIENT_ID;
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::table::{SessionHandle, Slot};
+use crate::worker::settings::custom_queues::RETAINED_LIMIT_FOR_BRIDGES;
 use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::pipeline::{self, Origin, Refusal};
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
@@ -145,8 +146,15 @@ impl Shard {
     fn answer_refusal(&mut self, session: SessionHandle, token: Option<AckToken>, message: &Message, refusal: Refusal) {
         let reason = refusal.reason();
         if !matches!(refusal, Refusal::RejectedByRule) {
-            self.record_refusal_event(session.slot, message, reason);
-            return self.refuse_publish(session, token, reason);
+            let is_bridge = self.sessions.get(session).is_some_and(|entry| entry.is_bridge());
+            let (cause, code) = match refusal {
+                Refusal::RetainedLimit if is_bridge => (reason, RETAINED_LIMIT_FOR_BRIDGES),
+                // PUBACK has no code for a size, and 0x97 would make a bridge try for ever.
+                Refusal::RetainedPayload => (ReasonCode::QuotaExceeded, ReasonCode::ImplementationSpecificError),
+                _ => (reason, reason),
+            };
+            self.record_refusal_event(session.slot, message, cause);
+            return self.refuse_publish(session, token, code);
         }
         let Some(entry) = self.sessions.get_mut(session) else { return };
         entry.history.record_refusal("publish", message.topic(), "rejected", "a rule has rejected the message");
