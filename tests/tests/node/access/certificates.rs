@@ -149,6 +149,8 @@ async fn common_name_replaces_the_client_id() {
     for name in ["nameless", "a\u{1}b"] {
         assert_eq!(connect(&node, &client(directory.path(), name), &login("pump")).await.0, 0x87, "{name}");
     }
+    let shown = node.ctl().run(&["clients", "show", "pump"]).await.ok().to_string();
+    assert!(shown.contains("exactly one common name"), "{shown}");
     node.ctl().run(&["banned", "add", "clientid", "pump"]).await.ok();
     assert_eq!(connect(&node, &pump, &login("fan")).await.0, 0x8a);
 }

@@ -10,7 +10,8 @@ use mqtt::packet::Connect;
 use crate::transport::Transport;
 use crate::worker::parts::client_log::refusal::Refusal;
 
-const NO_NAME: &str = "its listener needs a certificate with exactly one common name, without control characters";
+const NO_NAME: &str =
+    "its listener needs a certificate with exactly one common name, in UTF-8 and without control characters";
 
 pub(super) struct CommonName {
     usage: CommonNameUse,

@@ -84,7 +84,9 @@ async fn receive_connect(
         Err((recipient, refusal)) => {
             let limits = limits(shard, &connected);
             let client = codec::claimed_client_id(greeting.packet(), &limits);
-            let caller = ClientInfo { client, ..ClientInfo::from_address(connected.through(), connected.peer()) };
+            let cause = refusal.cause.as_deref();
+            let caller =
+                ClientInfo { client, cause, ..ClientInfo::from_address(connected.through(), connected.peer()) };
             match recipient {
                 Some(recipient) => refuse(shard, transport, recipient, caller, &refusal).await,
                 None => shard.borrow().log().log_refusal(REFUSED, caller, &refusal.text),
