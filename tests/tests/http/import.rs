@@ -90,7 +90,7 @@ async fn superusers_are_shown_but_not_changed() {
         assert_eq!(api.call("POST", &users, Some(user)).await.status, status, "{name} {is_superuser}");
     }
     for (name, is_superuser, status) in
-        [("root", json!(false), 400), ("root", json!(true), 200), ("root", json!(null), 200), ("ann", json!(true), 400)]
+        [("root", json!(false), 400), ("root", json!(true), 200), ("root", json!(null), 400), ("ann", json!(true), 400)]
     {
         let list = json!([{ "user_id": name, "password": "word", "is_superuser": is_superuser }]);
         let imported = api.call("POST", &format!("{PATH}/import_users?type=plain"), Some(list)).await;

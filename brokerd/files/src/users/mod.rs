@@ -25,7 +25,7 @@ pub struct User {
     pub password: String,
     pub password_hash: String,
     pub salt: String,
-    /// `None` if the file does not say.
+    /// `None` if the file lacks this field. An empty one means no.
     pub is_superuser: Option<bool>,
 }
 
@@ -48,16 +48,17 @@ impl User {
     /// Rejects unknown fields, because they may restrict a user, such as an expiry date or a namespace.
     fn new(fields: impl IntoIterator<Item = (String, Value)>) -> Result<Self, String> {
         let mut user = Self::default();
-        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_null() && value != "") {
+        for (name, value) in fields {
             let field = match &*name.to_ascii_lowercase() {
-                "user_id" => &mut user.user_id,
-                "password" => &mut user.password,
-                "password_hash" => &mut user.password_hash,
-                "salt" => &mut user.salt,
                 "is_superuser" => {
                     user.is_superuser = Some(is_superuser(&value)?);
                     continue;
                 }
+                _ if value.is_null() || value == "" => continue,
+                "user_id" => &mut user.user_id,
+                "password" => &mut user.password,
+                "password_hash" => &mut user.password_hash,
+                "salt" => &mut user.salt,
                 _ => return Err(format!("has `{name:.64}`, which is unknown and may limit the user")),
             };
             let Value::String(text) = value else { return Err(format!("{NOT_EMQX}: its `{name}` is not a text")) };

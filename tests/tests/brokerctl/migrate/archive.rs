@@ -285,7 +285,7 @@ async fn demoted_superuser_stops_each_import() {
     shell(dir.path(), MIGRATE).await;
     let _brokerd = start(dir.path()).await;
     std::fs::copy(later.path().join("export.tar.gz"), dir.path().join("later.tar.gz")).unwrap();
-    std::fs::write(dir.path().join("users.csv"), "user_id,password,is_superuser\nann,word,no\nroot,word,no").unwrap();
+    std::fs::write(dir.path().join("users.csv"), "user_id,password,is_superuser\nann,word,no\nroot,word,").unwrap();
     let of_emqx_4 = json!({"auth_mnesia": [{"login": "root", "password": "c2FsdHNhbHR3b3Jk", "is_superuser": false}]});
     std::fs::write(dir.path().join("four.json"), of_emqx_4.to_string()).unwrap();
     for file in ["later.tar.gz", "later.tar.gz --replace", "later.tar.gz --dry-run", "users.csv", "four.json"] {

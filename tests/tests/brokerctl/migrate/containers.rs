@@ -8,14 +8,15 @@ use tests::raw::Raw;
 
 use super::{directory, lost_settings, may_publish, one_listener, shell, start, written_config};
 
+const MIGRATE: &str =
+    "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml";
 const LOGINS: &str =
     "authentication = [{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
 
 async fn migrate(config: &str, rules: &str, service: &str) -> (TempDir, CtlOutput) {
     let compose = format!("services:\n  a:\n    image: emqx\n    {service}");
     let dir = directory(&[("emqx.conf", config), ("acl.conf", rules), ("compose.yaml", &compose)]);
-    let command = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml";
-    let migrated = shell(dir.path(), command).await;
+    let migrated = shell(dir.path(), MIGRATE).await;
     (dir, migrated)
 }
 
@@ -69,5 +70,49 @@ async fn rule_for_loopback_grants_nothing_to_the_host() {
         {
             assert_eq!(may_publish(&mut client, topic).await, expected, "{topic} {service}");
         }
+    }
+}
+
+#[tokio::test]
+async fn port_counts_as_private_in_doubt() {
+    let own = |rest: &str| format!("services:\n  a:\n    {rest}");
+    let published = own("image: emqx\n    ports: [\"1883:1883\"]");
+    let binding = "driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}";
+    for compose in [
+        own("image: acme/mqtt\n    ports: [\"127.0.0.1:1883:1883\"]\n    environment:\n      EMQX_NAME: a"),
+        own("build: .\n    ports: [\"127.0.0.1:1883:1883\"]"),
+        format!("{published}\nnetworks:\n  default:\n    {binding}"),
+        format!("{published}\n    networks: [inner]\nnetworks:\n  inner: {{internal: true}}"),
+        format!("{published}\n    profiles: [dev]\n  b:\n    image: emqx"),
+    ] {
+        let dir = directory(&[("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose)]);
+        let migrated = shell(dir.path(), MIGRATE).await;
+        assert!(written_config(dir.path()).contains("\nbind = \"127.0.0.1:1883\""), "{compose}: {migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn unpublished_listener_is_no_way_around_a_mountpoint() {
+    for (mountpoint, bind) in [("", "0.0.0.0:8083"), ("listeners.tcp.default.mountpoint = \"a/\"", "127.0.0.1:8083")] {
+        for service in ["ports: [1883]", "restart: always"] {
+            let (dir, migrated) = migrate(&format!("{LOGINS}\n{mountpoint}"), "{allow, all}.", service).await;
+            assert!(written_config(dir.path()).contains(&format!("\nbind = \"{bind}\"")), "{migrated:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_files_show_a_container_too() {
+    let config = format!("{LOGINS}\nlisteners.tcp.internal {{bind = \"127.0.0.1:1884\", enable_authn = false}}");
+    let rules = r#"{allow, {ipaddr, "127.0.0.1"}, all, ["a"]}."#;
+    for (variables, is_kept) in
+        [("EMQX_NAME=a", true), ("HOSTNAME=4f\nEMQX_NAME=a", false), ("emqxConfig:\n  EMQX_NAME: a", false)]
+    {
+        let dir = directory(&[("emqx.conf", &config), ("acl.conf", rules), ("compose.yaml", variables)]);
+        shell(dir.path(), MIGRATE).await;
+        let (written, rules) =
+            (written_config(dir.path()), std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap());
+        assert_eq!([rules.contains("ip 127.0.0.1"), written.contains("127.0.0.1:1884")], [is_kept; 2], "{variables}");
+        assert!(written.contains("0.0.0.0:1883"), "{written}");
     }
 }

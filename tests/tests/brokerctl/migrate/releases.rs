@@ -121,7 +121,7 @@ async fn tag_of_the_image_names_the_release() {
 #[tokio::test]
 async fn tag_in_the_values_of_helm_names_the_release() {
     for (tag, is_open) in [("5.7.2", false), ("5.10", true)] {
-        let values = format!("image:\n  tag: {tag}\nemqxConfig:\n  EMQX_NAME: a");
+        let values = format!("image:\n  tag: {tag}");
         let dir = directory(&[("emqx.conf", "mqtt {}"), ("base.hocon", NO_RULES), ("values.yaml", &values)]);
         let migrated = shell(dir.path(), &format!("{MIGRATE} --env values.yaml")).await;
         assert_eq!(has_open_listeners(dir.path()), is_open, "{tag}: {migrated:?}");

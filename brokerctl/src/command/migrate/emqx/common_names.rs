@@ -35,5 +35,10 @@ pub(super) fn consume(zone: &Node) {
 
 /// Whether every client of this listener has a user name.
 pub(super) fn gives_user_names(listener: &Listener) -> bool {
-    listener.keys.iter().any(|(key, _)| *key == USERNAME)
+    keys(listener).any(|key| key == USERNAME)
+}
+
+/// Those of brokerd's keys that are on.
+pub(super) fn keys(listener: &Listener) -> impl Iterator<Item = &str> {
+    listener.keys.iter().map(|(key, _)| *key).filter(|key| KEYS.iter().any(|(_, own)| own == key))
 }

@@ -1,6 +1,7 @@
 //! Facts about the EMQX installation, besides its settings.
 
 use super::super::paths::Paths;
+use super::super::report::{Location, Report};
 use super::archive::Survey;
 use super::releases::{Release, Releases, Version};
 use crate::failure::Failure;
@@ -38,7 +39,18 @@ pub(super) fn stated_releases(named: Option<Releases>, archive: Option<&Survey>)
 }
 
 /// A tag may be outdated, so it only narrows what is known already.
-pub(super) fn possible_releases(known: Releases, of_images: impl Iterator<Item = Releases>) -> Vec<Releases> {
-    let narrowed: Vec<_> = of_images.map(|releases| if known.contains(releases) { releases } else { known }).collect();
-    if narrowed.is_empty() { vec![known] } else { narrowed }
+pub(super) fn possible_releases(
+    known: Releases,
+    of_images: impl Iterator<Item = Releases>,
+    top: &Location,
+    report: &mut Report,
+) -> Vec<Releases> {
+    let mut possible = Vec::new();
+    for releases in of_images {
+        if !known.contains(releases) && !releases.contains(known) {
+            report.note(top, format!("an image has the tag of EMQX {releases}, but the command assumes EMQX {known}"));
+        }
+        possible.push(if known.contains(releases) { releases } else { known });
+    }
+    if possible.is_empty() { vec![known] } else { possible }
 }

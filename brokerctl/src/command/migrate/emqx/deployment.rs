@@ -5,12 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
+use serde::de::IgnoredAny;
+
 use super::super::report::{Location, Remark};
 use super::environment::{PREFIX, is_setting, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
 const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
+/// Unlike the variables alone, this also has the ports and the image.
+const COMPOSE_REMEDY: &str = "Give the output of `docker compose config` in --env, with each variable on one line";
+const CONTINUED: &str = "this value continues in the next line, which is not read";
 
 /// A YAML key whose value is in the lines below it.
 struct YamlParent<'t> {
@@ -21,10 +26,12 @@ struct YamlParent<'t> {
 }
 
 pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
-    let remark =
-        |line, why: &str| Remark::at(&Location { file: file.display().to_string(), line }, format!("{why}. {REMEDY}"));
     let raw: Vec<&str> = text.lines().collect();
-    let (mut parents, mut gaps) = (Vec::<YamlParent<'_>>::new(), Vec::new());
+    let remedy = if compose_services(&raw).is_empty() { REMEDY } else { COMPOSE_REMEDY };
+    let remark =
+        |line, why: &str| Remark::at(&Location { file: file.display().to_string(), line }, format!("{why}. {remedy}"));
+    let mut gaps: Vec<_> = continued_values(text).into_iter().map(|line| remark(line, CONTINUED)).collect();
+    let mut parents = Vec::<YamlParent<'_>>::new();
     // The variables of each service, by the line at which it begins.
     let mut services = BTreeMap::<usize, BTreeSet<String>>::new();
     for (line, text) in files::lines(text) {
@@ -63,6 +70,30 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
     let others = services.iter().filter(|(_, names)| Some(*names) != first);
     gaps.extend(others.map(|(line, _)| remark(*line, "this service has other variables than the first one")));
     gaps
+}
+
+/// The lines of the variables whose value YAML continues in the next line.
+fn continued_values(text: &str) -> Vec<usize> {
+    // A script or a unit may be indented in any way.
+    if serde_saphyr::from_multiple::<BTreeMap<String, IgnoredAny>>(text).is_err() {
+        return Vec::new();
+    }
+    let raw: Vec<&str> = text.lines().collect();
+    let indent = |line: usize| raw.get(line - 1).map_or(0, |raw| raw.len() - raw.trim_start().len());
+    let lines: Vec<_> = files::lines(text).collect();
+    let mut found = Vec::new();
+    for (at, &(line, content)) in lines.iter().enumerate().filter(|(_, it)| parse_assignment(it.1).is_some()) {
+        let Some(&(next, _)) = lines.get(at + 1) else { continue };
+        // After `- >-`, all lines of the element are indented alike.
+        let opener = at.checked_sub(1).and_then(|at| lines.get(at)).filter(|(before, text)| {
+            let is_bare = *text == "-" || text.starts_with("- >") || text.starts_with("- |");
+            is_bare && indent(*before) < indent(line) && !content.starts_with("export ")
+        });
+        if indent(next) > indent(opener.map_or(line, |(before, _)| *before)) {
+            found.push(line);
+        }
+    }
+    found
 }
 
 /// Empties the lines of the Compose services that are evidently not EMQX. An application's `EMQX_HOST` or `env_file`

@@ -10,6 +10,12 @@ struct HelmValues {
     image: HelmImage,
 }
 
+/// The values of a chart that depends on EMQX's.
+#[derive(Deserialize)]
+struct ParentValues {
+    emqx: HelmValues,
+}
+
 #[derive(Deserialize)]
 struct HelmImage {
     repository: Option<String>,
@@ -32,7 +38,8 @@ pub(super) fn releases(text: &str) -> Vec<Releases> {
             found.push(Releases::ALL);
         }
     }
-    if let Ok(HelmValues { image }) = serde_saphyr::from_str(text)
+    let of_parent = serde_saphyr::from_str(text).map(|ParentValues { emqx }| emqx);
+    if let Ok(HelmValues { image }) = of_parent.or_else(|_| serde_saphyr::from_str(text))
         && image.repository.as_deref().is_none_or(is_emqx)
     {
         found.extend(Releases::of_tag(&image.tag));
@@ -47,6 +54,7 @@ fn uncertain_tags_stand_for_all_releases() {
         ("image: emqx:5.8\nimage: emqx\nimage: redis:6", &["5.8", "5 or 6"]),
         ("image: emqx:${TAG:-5.10.4}", &["5.10.4", "5 or 6"]),
         ("image: {repository: emqx/emqx, tag: 5.10}", &["5.10"]),
+        ("emqx: {image: {tag: 5.4.1}}", &["5.4.1"]),
         ("image: {repository: shop, tag: 6.2.1}", &[]),
     ] {
         assert_eq!(Vec::from_iter(releases(text).iter().map(Releases::to_string)), expected, "{text}");

@@ -10,6 +10,7 @@ mod backends;
 mod bans;
 mod cluster;
 mod common_names;
+mod compose;
 mod connection;
 mod container;
 mod context;
@@ -49,7 +50,6 @@ use std::path::PathBuf;
 
 use self::archive::{Survey, is_archive};
 use self::authorization::RuleFiles;
-use self::container::Container;
 use self::context::EmqxContext;
 use self::releases::{Releases, Version};
 use self::sources::{LoadedConfig, Sources};
@@ -134,11 +134,7 @@ impl Emqx {
     pub(super) fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let directory = Directory::check(&self.to)?;
         let (archives, files): (Vec<_>, Vec<_>) = self.files.into_iter().partition(|file| is_archive(file));
-        let archive = match &archives[..] {
-            [] => None,
-            [path] => Some(Survey::read(path)?),
-            _ => return Err(Failure::Usage("several files are archives: name only the newest".into())),
-        };
+        let archive = read_archive(&archives)?;
         let archive = archive.as_ref();
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
@@ -159,16 +155,16 @@ impl Emqx {
         let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
         let known = stated.unwrap_or(if is_newer { Releases::OF_6 } else { Releases::ALL });
         let tags = env_texts.iter().flat_map(|(_, text)| images::releases(text));
-        let container = Container::read(&env_texts).unwrap_or_else(|unreadable| {
+        let ports = compose::published_ports(&env_texts).unwrap_or_else(|unreadable| {
             // The other reasons, such as an unknown alias, are more exact.
             gaps.extend(gaps.is_empty().then_some(unreadable));
-            Some(Container::default())
+            Some(compose::Ports::new())
         });
         let context = EmqxContext {
             paths: &paths,
             version: if is_newer { Some(Version::Six) } else { version },
-            releases: context::possible_releases(known, tags),
-            is_in_container: container.is_some(),
+            releases: context::possible_releases(known, tags, &top, &mut report),
+            is_in_container: ports.is_some() || env_texts.iter().any(|(_, text)| container::is_shown_by(text)),
             has_base_file,
             allows_later_features: self.allow_later_features,
             is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
@@ -184,10 +180,18 @@ impl Emqx {
         let (mut plan, rules) = translation::translate(&config, rule_files, &context, report);
         plan.report.lost.extend(gaps.iter().cloned());
         plan.listeners.iter_mut().for_each(|listener| listener.closed.extend(gaps.iter().cloned()));
-        if let Some(container) = container {
-            container.restrict(&mut plan.listeners, &mut plan.report);
+        if context.is_in_container {
+            container::restrict(ports.as_ref(), &mut plan.listeners, &mut plan.report);
         }
         paths.report_guesses(&top, &mut plan.report);
         MigrationResult { program: "emqx", main, files, plan, passwords: None, rules }.write(&directory, session)
+    }
+}
+
+fn read_archive(paths: &[PathBuf]) -> Result<Option<Survey>, Failure> {
+    match paths {
+        [] => Ok(None),
+        [path] => Survey::read(path).map(Some),
+        _ => Err(Failure::Usage("several files are archives: name only the newest".into())),
     }
 }

@@ -61,7 +61,7 @@ fn read_packet_limits(config: &Node, global: &mut GlobalSettings, report: &mut R
     let size = config.read(RETAINED_PAYLOAD, bytes).unwrap_or(DEFAULT_RETAINED_PAYLOAD);
     if (1..packet).contains(&size) {
         global.set("persistence", "max_retained_payload", size);
-        let why = "neither broker retains a larger message. EMQX still delivers it, but brokerd refuses it with 0x97 if it \
+        let why = "neither broker retains a larger message. EMQX still delivers it, but brokerd refuses it with 0x83 if it \
                    comes from an MQTT 5 client at QoS 1 or 2";
         report.note(config.place_of(RETAINED_PAYLOAD), format!("`{RETAINED_PAYLOAD}`: {why}"));
     }

@@ -7,11 +7,11 @@ use super::super::paths::Paths;
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
-use super::deployment;
 use super::environment::Environment;
 use super::hocon::Document;
 use super::node::Node;
 use super::releases::Version;
+use super::{compose, deployment, images};
 use crate::failure::Failure;
 
 /// Later layers take precedence. The environment comes after `Main`.
@@ -137,7 +137,8 @@ impl Sources<'_> {
             let text = deployment::without_other_services(&read(file)?);
             gaps.extend(deployment::find_env_import_problems(&text, file));
             // The ports and the image of a service matter even without variables.
-            let is_useless = environment.add(&text, file, gaps)? == 0 && deployment::broker_services(&text).is_empty();
+            let has_variables = environment.add(&text, file, gaps)? > 0;
+            let is_useless = !has_variables && !compose::is_compose_file(&text) && images::releases(&text).is_empty();
             if is_useless && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }

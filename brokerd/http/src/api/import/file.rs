@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn json_and_csv_give_same_users() {
-        let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s"}]"#;
+        let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s", "is_superuser": null}]"#;
         let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob , , s,\r\n";
         let form = |text| {
             let head =
