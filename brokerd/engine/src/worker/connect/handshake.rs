@@ -8,7 +8,7 @@ use brokerd_access::auth::{
 };
 use counters::internal::Counter;
 use mqtt::codec::{Limits, Recipient, Violation};
-use mqtt::session::{Negotiated, Will, negotiate};
+use mqtt::session::{Negotiated, ServerLimits, Will, negotiate};
 use mqtt::{Message, ReasonCode, codec};
 use tokio::time::{Instant, timeout_at};
 
@@ -27,6 +27,7 @@ use crate::worker::parts::client_log::{ClientInfo, REFUSED, WILL_DENIED, limit_t
 use crate::worker::parts::intake::PreConnectMemory;
 use crate::worker::sessions::access::{cert_chain, connection_info};
 use crate::worker::settings::rewrite::ClientNames;
+use crate::worker::shard::Shard;
 
 /// A login that takes less time is not checked for a closed socket, because no client gives up this soon.
 const SLOW_LOGIN: std::time::Duration = std::time::Duration::from_millis(100);
@@ -202,6 +203,18 @@ pub(crate) fn limits_before_connack(shard: &ShardHandle, connected: &Connected) 
     Limits { max_packet_size, ..limits }
 }
 
+fn server_limits(shard: &Shard, connected: &Connected, limits: &Limits) -> ServerLimits {
+    let mut server = shard.shared().settings.server.clone();
+    server.max_packet_size = limits.max_packet_size;
+    if connected.through().is_of_bridges() {
+        // A limit for clients must not end the queue of a bridge.
+        (server.max_session_expiry, server.max_client_id_len) = (u32::MAX, usize::from(u16::MAX));
+        server.max_inflight = u16::MAX; // the remote broker may have a high latency
+        server.receive_maximum = u16::MAX; // the remote broker decides how many QoS 2 messages wait for PUBREL
+    }
+    server
+}
+
 /// Decodes the CONNECT and negotiates the connection's properties.
 ///
 /// # Errors
@@ -216,14 +229,7 @@ fn parse_connect(
     let shard = shard.borrow();
     shard.counters().count(Counter::ConnectReceived);
     shard.counters().count(Counter::PacketsReceived);
-    let mut server = shard.shared().settings.server.clone();
-    server.max_packet_size = limits.max_packet_size;
-    if connected.through().is_of_bridges() {
-        // A limit for clients must not end the queue of a bridge.
-        (server.max_session_expiry, server.max_client_id_len) = (u32::MAX, usize::from(u16::MAX));
-        server.max_inflight = u16::MAX; // the remote broker may have a high latency
-        server.receive_maximum = u16::MAX; // the remote broker decides how many QoS 2 messages wait for PUBREL
-    }
+    let server = server_limits(&shard, connected, &limits);
     let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
         shard.counters().count(Counter::ProtocolErrors);
         let maximum_packet_size = error.maximum_packet_size.unwrap_or(u32::MAX);
