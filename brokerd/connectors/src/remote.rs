@@ -23,6 +23,7 @@ struct UnackedMessage {
     number: u64,
     /// The value of [`Link::written`] at its end.
     end: u64,
+    is_retained: bool,
 }
 
 pub(super) struct Remote {
@@ -169,13 +170,14 @@ impl Remote {
         if version == Version::V5 {
             marks.write(Direction::Out, message, &outgoing.topic, &mut self.properties);
         }
+        let is_retained = message.retain && terms.retain_available && bridge.outgoing_retain;
         let publish = PublishOut {
             topic: outgoing.topic.as_bytes(),
             properties: &self.properties,
             payload: message.payload(),
             qos,
             dup: outgoing.is_repeated && id.is_some(),
-            retain: message.retain && terms.retain_available && bridge.outgoing_retain,
+            retain: is_retained,
             packet_id: id,
             expiry: message.seconds_left(now),
             ..PublishOut::default()
@@ -189,7 +191,8 @@ impl Remote {
         if !codec::publish(&mut self.link.output, version, &publish) {
             return Err(Failure::new(Kind::Refused, "its topic is too long with the prefix"));
         }
-        self.inflight.push_back(UnackedMessage { id, number: outgoing.number, end: self.link.end_of_output() });
+        let end = self.link.end_of_output();
+        self.inflight.push_back(UnackedMessage { id, number: outgoing.number, end, is_retained });
         Ok(())
     }
 
@@ -238,7 +241,7 @@ impl Remote {
                 ServerPacket::Ack(ack) => {
                     let at = inflight.iter().position(|sent| sent.id == Some(ack.packet_id));
                     if let Some(sent) = at.and_then(|at| inflight.remove(at)) {
-                        machine.answered(&[sent.number], check_ack(&ack));
+                        machine.answered(&[sent.number], check_ack(&ack, sent.is_retained));
                     }
                 }
                 ServerPacket::SubAck(_, [0..0x80]) => machine.subscribed(Ok(())),
@@ -268,7 +271,7 @@ impl Remote {
     }
 }
 
-fn check_ack(ack: &Ack<'_>) -> Result<(), Failure> {
+fn check_ack(ack: &Ack<'_>, is_retained: bool) -> Result<(), Failure> {
     let text = ack.reason.text();
     match ack.reason {
         ReasonCode::NotAuthorized
@@ -276,7 +279,10 @@ fn check_ack(ack: &Ack<'_>) -> Result<(), Failure> {
         | ReasonCode::PayloadFormatInvalid
         | ReasonCode::PacketTooLarge
         | ReasonCode::RetainNotSupported => Err(Failure::new(Kind::Refused, text)),
-        ReasonCode::QuotaExceeded => Err(Failure::later(format!("the other broker refuses messages for now: {text}"))),
+        // If only its retained messages are at their limit, waiting would block all other messages.
+        ReasonCode::QuotaExceeded if !is_retained => {
+            Err(Failure::later(format!("the other broker refuses messages for now: {text}")))
+        }
         reason if reason.is_error() => Err(Failure::new(Kind::Unclear, format!("the other broker answers: {text}"))),
         _ => Ok(()),
     }

@@ -75,17 +75,21 @@ async fn fetched_message_that_cannot_be_retained_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn message_above_the_payload_limit_of_the_hub_blocks_no_other() {
-    let hub = Node::start(NodeOptions::single("hub").set("persistence.max_retained_payload", "3")).await;
-    let node = Node::start(bridged(hub.mqtt(), "'a/#'")).await;
-    let (mut device, mut office) = (client(&node, "device", "x", 1).await, client(&hub, "office", "a/plain", 1).await);
-    device.publish_retained("a/state", b"larger", 1).await;
-    // More than the window of the bridge.
-    for number in 0..1100 {
-        device.publish("a/plain", number.to_string().as_bytes(), 1).await;
+async fn message_that_the_hub_cannot_retain_blocks_no_other() {
+    for (key, limit) in [("persistence.max_retained_payload", "3"), ("persistence.max_retained", "1")] {
+        let hub = Node::start(NodeOptions::single("hub").set(key, limit)).await;
+        let node = Node::start(bridged(hub.mqtt(), "'a/#'")).await;
+        let (mut device, mut office) =
+            (client(&node, "device", "x", 1).await, client(&hub, "office", "a/plain", 1).await);
+        office.publish_retained("first", b"1", 1).await;
+        device.publish_retained("a/state", b"larger", 1).await;
+        // More than the window of the bridge.
+        for number in 0..1100 {
+            device.publish("a/plain", number.to_string().as_bytes(), 1).await;
+        }
+        while office.receive().await.text() != "1099" {}
+        wait_for_row(&node, "rejected", 1).await;
     }
-    while office.receive().await.text() != "1099" {}
-    wait_for_row(&node, "rejected", 1).await;
 }
 
 #[tokio::test]
