@@ -129,8 +129,9 @@ impl Shard {
     }
 
     pub(super) fn refuse_publish(&mut self, session: SessionHandle, token: Option<AckToken>, reason: ReasonCode) {
-        let is_v5 = self.sessions.get_mut(session).is_some_and(|entry| entry.session.version() == Version::V5);
-        if !is_v5 {
+        // A refusal can come late, when another client has the slot.
+        let Some(entry) = self.sessions.get(session) else { return };
+        if entry.session.version() != Version::V5 {
             self.close(session.slot, Closing::Server(reason));
         }
         let Some(token) = token.filter(|_| self.sessions.get(session).is_some()) else { return };

@@ -278,6 +278,22 @@ fn full_disk_of_peer_is_reported_to_publisher() {
     }
 }
 
+#[test]
+fn late_refusal_spares_the_next_client_in_the_slot_of_its_publisher() {
+    let (node, peer, boxes) = node_with_peer();
+    peer.is_up.store(true, Ordering::Relaxed);
+    let mut publisher = node.connect_as(node.client_id_on_worker(0, "publisher"));
+    assert_eq!(publisher.send(publish(V5, Q1, 1, "x")).until_pong(), Vec::<String>::new());
+    drop(publisher);
+    node.wait_until("the publisher is gone", || node.session_counts() == (0, 0));
+    let mut next = node.connect_as(node.client_id_on_worker(0, "next"));
+    for ticket in peer.publish_tickets.lock().drain(..) {
+        boxes.settled(ticket.worker, vec![(ticket.token, Outcome::FullThere)]);
+    }
+    node.wait_until("the message is refused", || node.metric(Counter::StoreRefused) == 1);
+    assert_eq!(next.until_pong(), Vec::<String>::new());
+}
+
 /// The client gets Session Present after the restart, so it need not subscribe again.
 #[test]
 fn retained_messages_survive_a_stop_before_the_suback() {
