@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
@@ -166,8 +166,6 @@ pub struct Node {
     reported: StartupInfo,
     /// Reserves the TCP ports for the next start. A stopping process frees its own long before the test notices its end.
     reserved: Vec<tokio::net::TcpSocket>,
-    /// Reserves the gossip port. A UDP port cannot be shared, so this socket is closed just before the start.
-    reserved_udp: Option<UdpSocket>,
 }
 
 impl Node {
@@ -181,14 +179,7 @@ impl Node {
     #[must_use]
     pub fn launch(options: NodeOptions) -> Self {
         let directory = tempfile::Builder::new().prefix("brokerd-test").tempdir().expect("a directory");
-        let mut node = Self {
-            options,
-            directory,
-            child: None,
-            reported: StartupInfo::default(),
-            reserved: vec![],
-            reserved_udp: None,
-        };
+        let mut node = Self { options, directory, child: None, reported: StartupInfo::default(), reserved: vec![] };
         node.spawn();
         node
     }
@@ -198,7 +189,8 @@ impl Node {
         if address.port() != 0 || self.options.network.is_some() {
             return address;
         }
-        let (socket, address) = ports::reserve_free(address);
+        let socket = ports::reserve(address).expect("a free port");
+        let address = socket.local_addr().expect("an address");
         self.reserved.push(socket);
         address
     }
@@ -213,10 +205,12 @@ impl Node {
         let log = File::options().create(true).append(true).open(self.log_path()).expect("a log file");
         let mut options = self.options.clone();
         options.mqtt_bind = self.reserve_free_port(options.mqtt_bind);
-        options.cluster_bind = self.reserve_free_port(options.cluster_bind);
+        if options.cluster_bind.port() == 0 && options.network.is_none() {
+            // Gossip uses this port too. Nothing can reserve a UDP port while the node starts, so it must not be ephemeral.
+            options.cluster_bind.set_port(ports::free().port());
+        }
         let mut command = options.command(self.directory.path());
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
-        self.reserved_udp = None;
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
         self.child = Some(child);
         self.reported = StartupInfo::default();
@@ -380,7 +374,6 @@ impl Node {
                 self.reserved.extend(ports::reserve(address));
             }
         }
-        self.reserved_udp = self.reported.cluster.and_then(|address| UdpSocket::bind(address).ok());
     }
 
     /// Sends SIGTERM, and waits for the end of the process.

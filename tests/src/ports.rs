@@ -45,20 +45,6 @@ pub fn reserve(address: SocketAddr) -> Option<TcpSocket> {
     Some(socket)
 }
 
-/// Like [`reserve`], for an address with port 0. The chosen port is free on UDP too.
-///
-/// # Panics
-/// If none is free.
-#[must_use]
-pub fn reserve_free(address: SocketAddr) -> (TcpSocket, SocketAddr) {
-    let attempt = |_| {
-        let socket = reserve(address)?;
-        let chosen = socket.local_addr().ok()?;
-        UdpSocket::bind(chosen).is_ok().then_some((socket, chosen))
-    };
-    (0..1_000).find_map(attempt).expect("a port that is free on both TCP and UDP")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
