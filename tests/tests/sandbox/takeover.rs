@@ -417,3 +417,25 @@ async fn return_to_another_node_cancels_the_will() {
     watcher.expect_silence().await;
     panel.ping().await;
 }
+
+/// If both nodes stopped with the session, its client would get the queue twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drain_awaits_the_confirmation_of_a_node_that_drains_too() {
+    let sandbox = Sandbox::start_with(2, &["persistence.backend=disk", "persistence.replicas=0"]).await;
+    let [first, second] = &sandbox.nodes[..] else { unreachable!() };
+    let mut member = sandbox.new_session(0, "member").await;
+    member.subscribe("$share/workers/jobs", 2).await; // a member moves alone, and is confirmed later
+    member.disconnect().await;
+    sandbox.slow_down(0, 1, Duration::from_millis(100));
+    let drain_second = async {
+        eventually(MAX_WAIT, "the session is on its way", async || {
+            (second.workers.count().await.total == 1).then_some(()).ok_or_else(String::new)
+        })
+        .await;
+        second.ctl().run(&["node", "drain", "--no-wait"]).await.ok();
+    };
+    let ctl = first.ctl();
+    let (drained, ()) = tokio::join!(ctl.run(&["node", "drain"]), drain_second);
+    drained.ok();
+    assert_eq!((first.workers.count().await.total, second.workers.count().await.total), (0, 1));
+}

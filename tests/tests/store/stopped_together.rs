@@ -1,12 +1,13 @@
-//! All nodes stop at once. The node with the most clients publishes their wills while the others end.
+//! All nodes stop at once. One of them publishes wills or moves sessions while the others end.
 
 use std::collections::BTreeSet;
 
 use tests::cluster::Cluster;
+use tests::node::{Node, NodeOptions};
 use tests::packet::{Connect, Will};
 use tests::raw::Raw;
 use tests::stores::{Backend, StoreServer};
-use tests::wait::MAX_WAIT;
+use tests::wait::{MAX_WAIT, eventually};
 
 use crate::lost_node::wait_for_replicas;
 
@@ -60,4 +61,32 @@ async fn nodes_with_a_database_exchange_their_wills_before_they_end() {
     let store = StoreServer::start(Backend::Redis);
     let cluster = Cluster::start_with(3, |node| store.options(node).set("node.drain_on_stop", "2s")).await;
     assert_no_will_is_lost(cluster, true).await;
+}
+
+fn restored_sessions(node: &Node) -> usize {
+    let log = node.log();
+    let (_, rest) = log.rsplit_once("from the store sessions=").unwrap();
+    rest.split(' ').next().unwrap().parse().unwrap()
+}
+
+/// A session in both stores would deliver its queue twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sessions_that_move_to_a_stopping_node_end_in_one_store() {
+    const MEMBERS: usize = 64;
+    let adjust = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
+    let mut cluster = Cluster::start_with(2, adjust).await;
+    let [first, second] = &mut cluster.nodes[..] else { unreachable!() };
+    for number in 0..MEMBERS {
+        let mut device = Raw::connect(first.mqtt(), &Connect::v5(&format!("device{number}")).persistent()).await;
+        device.subscribe("$share/workers/jobs", 1).await; // members move one by one
+        device.disconnect().await;
+    }
+    first.sigterm();
+    eventually(MAX_WAIT, "the first node drains", async || {
+        first.log().contains("moved all clients").then_some(()).ok_or_else(String::new)
+    })
+    .await;
+    tokio::join!(first.wait_for_exit(), second.terminate());
+    tokio::join!(first.restart(), second.restart());
+    assert_eq!(restored_sessions(first) + restored_sessions(second), MEMBERS);
 }

@@ -71,6 +71,14 @@ impl Drain {
     /// Moves offline sessions as `order` specifies. Sessions that no node accepts stay on this node.
     pub(super) async fn move_sessions(&self, order: &Order) {
         let Some(peers) = &self.0.parts.sessions else { return self.move_histories(order).await };
+        self.offer_sessions(peers, order).await;
+        // The last successor may have begun to drain just after it accepted sessions.
+        if !order.is_rebalance() && peers.others().is_empty() {
+            self.await_confirmations().await;
+        }
+    }
+
+    async fn offer_sessions(&self, peers: &Arc<dyn HandOver>, order: &Order) {
         let (mut planned, mut refusals) = (order.quotas.clone(), Refusals::default());
         let (mut failures, mut timeouts, mut is_confirmed) = (0, 0, true);
         while failures < MAX_FAILED_PASSES && !peers.others().is_empty() {
