@@ -295,3 +295,32 @@ impl Outbox {
         self.tried_ahead.clear();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_table_of_superseded_messages_has_later_ones_sent_again() {
+        let entry = |id: u128| {
+            let mut message = mqtt::Message::new("t", &[], b"x");
+            message.retain = true;
+            Entry::new(
+                Origin::Queue(None),
+                Arc::new(Envelope { id, at: 0, message }),
+                "t".into(),
+                mqtt::Qos::AtLeastOnce,
+            )
+        };
+        let (mut outbox, last) = (Outbox::new(false), MAX_TRACKED_KEYS as u128 + 1);
+        outbox.sent_ahead.extend((0..=last).map(|id| (id, (entry(id).topic_key, 1))));
+        for id in 0..last - 1 {
+            outbox.push(entry(id));
+        }
+        assert_eq!(outbox.superseded.len(), MAX_TRACKED_KEYS);
+        outbox.push(entry(last - 1));
+        assert!(outbox.superseded.is_empty());
+        outbox.push(entry(last));
+        assert_eq!(outbox.entries.back().map(|entry| entry.stage), Some(Stage::Waiting));
+    }
+}
