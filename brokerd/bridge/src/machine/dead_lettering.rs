@@ -77,6 +77,7 @@ impl Machine {
             let mut local = Message::new(&topic, &properties, message.payload());
             local.qos = message.qos; // without RETAIN, because a newer message may be retained by now
             self.republishing += 1;
+            self.expected_echoes += usize::from(self.settings.translate(Direction::Out, &topic).is_some());
             self.actions.push_back(Action::Republish(envelope.id, local));
         } else {
             self.outbox.push(Entry::new(Origin::DeadLetter, envelope, topic.into(), qos));

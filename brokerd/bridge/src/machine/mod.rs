@@ -109,6 +109,8 @@ pub struct Machine {
     dead_letters: DeadLetters,
     /// Incoming dead letters that wait for this broker.
     republishing: usize,
+    /// Republished dead letters that this bridge's own subscriptions will bring to its queue. They are no loop.
+    expected_echoes: usize,
     /// Numbers the incoming dead letters.
     letter_sequence: u64,
     counters: Counters,
@@ -140,6 +142,7 @@ impl Machine {
             subscriptions: Subscriptions::new(&settings),
             dead_letters: DeadLetters::new(settings.rejected_bytes, settings.refuses),
             republishing: 0,
+            expected_echoes: 0,
             letter_sequence: 0,
             counters: Counters::default(),
             last_dropped: None,

@@ -61,7 +61,9 @@ impl Machine {
             // Send back the target's own retained messages, which it has lost. A clean session is no sign of loss.
             is_loop && self.settings.has_clean_session || self.is_duplicate_retained(&envelope)
         } else {
-            if is_loop {
+            if is_loop && self.expected_echoes > 0 && self.settings.marks.was_fetched(message, &topic) {
+                self.expected_echoes -= 1;
+            } else if is_loop {
                 self.drop_message(Direction::Out, message, LOOP_DETECTED);
             }
             is_loop

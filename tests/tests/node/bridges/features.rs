@@ -93,6 +93,25 @@ async fn message_that_the_hub_cannot_retain_blocks_no_other() {
 }
 
 #[tokio::test]
+async fn retried_incoming_message_is_neither_sent_back_nor_taken_for_a_loop() {
+    let hub = Node::start(NodeOptions::single("hub")).await;
+    let node = Node::start(bridged(hub.mqtt(), "'a/# both 1'").set("persistence.max_retained", "1")).await;
+    let mut device = client(&node, "device", "a/rejected", 1).await;
+    let mut office = client(&hub, "office", "a/+", 1).await;
+    wait_for_row(&node, "state", "up").await;
+    device.publish_retained("other", b"fills the store", 1).await;
+    client(&hub, "sensor", "x", 1).await.publish_retained("a/rejected", b"retried", 1).await;
+    assert_eq!(office.receive().await.text(), "retried");
+    wait_for_row(&node, "rejected", 1).await;
+    node.ctl().run(&["bridges", "rejected", "cloud", "retry", "--all"]).await.ok();
+    assert_eq!(device.receive().await.text(), "retried");
+    device.publish("a/later", b"later", 1).await;
+    assert_eq!(office.receive().await.text(), "later");
+    let status = bridge_row(&node).await;
+    assert_eq!(status["refused"], 1, "only the rejection counts: {status}");
+}
+
+#[tokio::test]
 async fn retain_can_be_cleared_and_the_session_can_be_clean() {
     let hub = Node::start(NodeOptions::single("hub")).await;
     let mut office = client(&hub, "office", "a/#", 1).await;
