@@ -1,7 +1,7 @@
 //! Finds the files that a configuration names, also if it was written for a container.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::report::{Location, Report};
@@ -19,11 +19,15 @@ fn parse_mapping(text: &str) -> Result<(PathBuf, PathBuf), String> {
     pair.map(|(from, to)| (from.into(), to.into())).ok_or_else(|| why.to_owned())
 }
 
+/// The file or directory of the host for each path of the container.
+pub(super) type Mounts = BTreeMap<PathBuf, PathBuf>;
+
 #[derive(Debug)]
 pub(super) struct Paths {
     /// The directory of the main file.
     dir: PathBuf,
     mappings: Mappings,
+    mounts: Mounts,
     /// The directory of the main file in the official image.
     image_dir: &'static str,
     /// Paths of the image, and where they were found instead.
@@ -33,7 +37,27 @@ pub(super) struct Paths {
 impl Paths {
     pub(super) fn new(main: &Path, mappings: Mappings, image_dir: &'static str) -> Self {
         let dir = main.parent().unwrap_or(Path::new("")).to_owned();
-        Self { dir, mappings, image_dir, guesses: RefCell::default() }
+        Self { dir, mappings, mounts: Mounts::new(), image_dir, guesses: RefCell::default() }
+    }
+
+    pub(super) fn with_mounts(self, mounts: Mounts) -> Self {
+        Self { mounts, ..self }
+    }
+
+    pub(super) const fn mounts(&self) -> &Mounts {
+        &self.mounts
+    }
+
+    /// The source of a mounted path, unless `--map-path` names another. A missing source may have been copied elsewhere.
+    /// But if a mount has renamed it, a file with the usual name is the wrong one.
+    pub(super) fn find_mounted(&self, path: &Path) -> Option<PathBuf> {
+        if self.mappings.all.iter().any(|(from, _)| path.starts_with(from)) {
+            return None;
+        }
+        let (target, source) = self.mounts.iter().rfind(|(target, _)| path.starts_with(target))?;
+        let found: PathBuf = source.components().chain(path.strip_prefix(target).ok()?.components()).collect();
+        let is_renamed_file = path.extension().is_some() && found.file_name() != path.file_name();
+        (found.exists() || is_renamed_file).then_some(found)
     }
 
     /// A relative path begins at the directory of the main file.

@@ -6,7 +6,7 @@ use tests::packet::Connect;
 use tests::ports;
 use tests::raw::Raw;
 
-use super::{directory, lost_settings, may_publish, one_listener, shell, start, written_config};
+use super::{directory, has_open_listeners, lost_settings, may_publish, one_listener, shell, start, written_config};
 
 const MIGRATE: &str =
     "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml";
@@ -84,10 +84,75 @@ async fn port_counts_as_private_in_doubt() {
         format!("{published}\nnetworks:\n  default:\n    {binding}"),
         format!("{published}\n    networks: [inner]\nnetworks:\n  inner: {{internal: true}}"),
         format!("{published}\n    profiles: [dev]\n  b:\n    image: emqx"),
+        format!("{published}\n    profiles: [dev]\n  b:\n    image: emqx\n    profiles: [prod]"),
+        format!("{published}\n  b:\n    image: emqx\n    ports: [\"127.0.0.1:1:1883\"]"),
+        format!("{published}\nnetworks:\n  default:\n    internal: ${{ISOLATED:-true}}"),
+        own("build: .\n  other:\n    image: eclipse-mosquitto\n    ports: [\"1883:1883\"]"),
+        "a:\n  image: emqx\n  ports: [8883]".to_owned(),
     ] {
         let dir = directory(&[("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose)]);
         let migrated = shell(dir.path(), MIGRATE).await;
         assert!(written_config(dir.path()).contains("\nbind = \"127.0.0.1:1883\""), "{compose}: {migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn port_of_a_cluster_or_of_the_service_emqx_is_public() {
+    let node = "image: emqx\n    environment:\n      EMQX_CLUSTER__DISCOVERY_STRATEGY: static";
+    for services in [
+        format!("a:\n    {node}\n    ports: [1883]\n  b:\n    {node}"),
+        "emqx:\n    build: .\n    ports: [1883]\n  other:\n    image: redis".to_owned(),
+    ] {
+        let compose = format!("services:\n  {services}");
+        let dir = directory(&[("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose)]);
+        let migrated = shell(dir.path(), MIGRATE).await;
+        assert!(written_config(dir.path()).contains("\nbind = \"0.0.0.0:1883\""), "{compose}: {migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn rules_come_from_the_file_that_compose_mounts() {
+    let long = "{type: bind, source: ./real.conf, target: /opt/emqx/etc/acl.conf}";
+    let absolute = "authorization.sources = [{type = file, path = \"/opt/emqx/etc/acl.conf\"}]";
+    for (config, volume, topic) in [
+        ("mqtt {}", "./real.conf:/opt/emqx/etc/acl.conf:ro", Some("real")),
+        (absolute, long, Some("real")),
+        ("mqtt {}", "./missing.conf:/opt/emqx/etc/acl.conf", None),
+        ("mqtt {}", "${RULES}:/opt/emqx/etc/acl.conf", None),
+        ("mqtt {}", "./copied/acl.conf:/opt/emqx/etc/acl.conf", Some("beside")),
+    ] {
+        let compose = format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    volumes:\n    - {volume}");
+        let [real, beside] = ["real", "beside"].map(|topic| format!("{{allow, all, all, [\"{topic}\"]}}."));
+        let dir = directory(&[
+            ("emqx.conf", config),
+            ("acl.conf", &beside),
+            ("real.conf", &real),
+            ("compose.yaml", &compose),
+        ]);
+        let migrated = shell(dir.path(), MIGRATE).await;
+        let rules = std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap_or_default();
+        let allowed =
+            ["real", "beside"].into_iter().find(|topic| rules.contains(&format!("allow all publish \"{topic}\"")));
+        assert_eq!(allowed, topic, "{volume}: {rules} {migrated:?}");
+    }
+}
+
+#[tokio::test]
+async fn unread_file_of_compose_closes_the_listeners() {
+    let service = "image: emqx\n    ports: [1883]";
+    let mount = |name: &str, target: &str| format!("{service}\n    volumes:\n    - ./{name}:/opt/emqx/etc/{target}");
+    for (services, other_file, reason) in [
+        (service.to_owned(), "compose.override.yml", "Compose may add this file"),
+        (mount("more.hocon", "base.hocon"), "more.hocon", "as base.hocon"),
+        (format!("{}\n  b:\n    {}", mount("x", "acl.conf"), mount("acl.conf", "acl.conf")), "x", "different files"),
+    ] {
+        let compose = format!("services:\n  a:\n    {services}");
+        let files =
+            [("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose), (other_file, "")];
+        let dir = directory(&files);
+        let migrated = shell(dir.path(), MIGRATE).await;
+        assert!(lost_settings(&migrated).concat().contains(reason), "{compose}: {migrated:?}");
+        assert!(!has_open_listeners(dir.path()), "{compose}");
     }
 }
 

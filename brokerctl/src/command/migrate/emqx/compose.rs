@@ -1,24 +1,32 @@
-//! Reads the ports that a Compose file publishes for EMQX. In doubt, a port counts as private.
+//! Reads the ports and the mounts that Compose files give to EMQX.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::super::paths::Mounts;
 use super::super::report::{Location, Remark};
-use super::deployment::{broker_services, is_emqx, yaml_entry};
+use super::deployment::{broker_services, is_emqx, with_defaults, yaml_entry};
+use super::published_ports::{ALL, Ports, parse_address, publish, published_by_both};
 
-pub(super) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-pub(super) const ALL: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const UNREADABLE: &str = "this is not valid in a Compose file, so the published ports are not known. Correct it, or give \
                           the output of `docker compose config` in --env";
+/// The directory of EMQX in its image.
+pub(super) const EMQX_DIR: &str = "/opt/emqx";
 
-/// The address of the host for each published port of the container.
-pub(super) type Ports = BTreeMap<u16, IpAddr>;
+/// What the Compose files say about the container of EMQX.
+#[derive(Default)]
+pub(super) struct Container {
+    /// `None` without a Compose service for EMQX, or if it uses the network of the host.
+    pub(super) ports: Option<Ports>,
+    pub(super) mounts: Mounts,
+    /// Why settings may be missing.
+    gaps: Vec<Remark>,
+}
 
 #[derive(Deserialize)]
 struct ComposeFile {
@@ -29,64 +37,139 @@ struct ComposeFile {
 #[derive(Deserialize)]
 struct Service {
     image: Option<String>,
-    build: Option<IgnoredAny>,
+    build: Option<Value>,
     network_mode: Option<String>,
     /// A list of names, or a mapping with them as keys.
     networks: Option<Value>,
     ports: Option<Vec<Value>>,
     profiles: Option<Vec<String>>,
+    volumes: Option<Vec<Value>>,
 }
 
 pub(super) fn is_compose_file(text: &str) -> bool {
-    serde_saphyr::from_str::<ComposeFile>(text).is_ok() || !broker_services(text).is_empty()
+    parse_services(text).is_ok() || !broker_services(text).is_empty()
 }
 
-/// `None` without a Compose service for EMQX, or if it uses the network of the host.
-pub(super) fn published_ports(files: &[(&Path, String)]) -> Result<Option<Ports>, Remark> {
-    let mut ports = None;
+/// The nodes of a cluster count as one container. Of other services, any may be the one that is migrated.
+pub(super) fn read(files: &[(&Path, String)]) -> Result<Container, Remark> {
+    let (mut container, mut ports) = (Container::default(), BTreeMap::<String, Ports>::new());
+    let has_cluster = files.iter().any(|(_, text)| files::lines(text).any(|(_, line)| line.contains("EMQX_CLUSTER__")));
+    let mut mounted_by = BTreeMap::new();
     for (file, text) in files {
         let Some(compose) = parse(file, text)? else { continue };
-        for service in compose.brokers(text) {
+        container.gaps.extend(unread_override(file, files));
+        for (name, service) in compose.brokers(text) {
+            let is_node = has_cluster && !service.has_profile();
+            let name = if is_node { "" } else { name };
+            for (target, source) in service.volumes.iter().flatten().filter_map(|volume| bind_mount(volume, file)) {
+                let is_of_other = mounted_by.insert(target.clone(), name.to_owned()).is_some_and(|other| other != name);
+                let differs = container.mounts.insert(target.clone(), source.clone()).is_some_and(|it| it != source);
+                if is_of_other && differs && target.starts_with(Path::new(EMQX_DIR).join("etc")) {
+                    let why = format!("the services mount different files as {}: keep one service", target.display());
+                    container.gaps.push(Remark::at(&Location { file: file.display().to_string(), line: 1 }, why));
+                }
+            }
             // A file that only overrides variables says nothing about the network.
             let is_fragment = service.image.is_none() && service.build.is_none() && service.ports.is_none();
             if is_fragment || service.network_mode.as_deref() == Some("host") {
                 continue;
             }
-            let ports = ports.get_or_insert_with(Ports::new);
+            let ports = ports.entry(name.to_owned()).or_default();
             if let Some(address) = compose.default_address(service) {
                 service.ports.iter().flatten().for_each(|port| publish(ports, port, address));
             }
         }
     }
-    Ok(ports)
+    container.ports = ports.into_values().reduce(published_by_both);
+    Ok(container)
+}
+
+/// Adds the gaps to those that are known. A file that cannot be read publishes nothing.
+pub(super) fn ports_and_gaps(container: Result<Container, Remark>, gaps: &mut Vec<Remark>) -> Option<Ports> {
+    match container {
+        Ok(container) => {
+            gaps.extend(container.gaps);
+            container.ports
+        }
+        Err(unreadable) => {
+            // The other reasons, such as an unknown alias, are more exact.
+            gaps.extend(gaps.is_empty().then_some(unreadable));
+            Some(Ports::new())
+        }
+    }
+}
+
+/// Compose adds an override file by itself, unless its command names the files. So only the operator knows whether it applies.
+fn unread_override(file: &Path, named: &[(&Path, String)]) -> Option<Remark> {
+    const STEMS: [&str; 2] = ["compose", "docker-compose"];
+    file.file_stem().filter(|stem| STEMS.iter().any(|standard| stem == standard))?;
+    let names = STEMS.iter().flat_map(|stem| ["yml", "yaml"].map(|ending| format!("{stem}.override.{ending}")));
+    let is_unread = |path: &PathBuf| path.exists() && !named.iter().any(|(it, _)| it.file_name() == path.file_name());
+    let unread = names.map(|name| file.with_file_name(name)).find(is_unread)?;
+    let why = "Compose may add this file, which may contain restrictions. Give the output of `docker compose config` in \
+               --env instead, with the options that start EMQX";
+    Some(Remark::at(&Location { file: unread.display().to_string(), line: 1 }, why))
+}
+
+/// The target and the source of an element of `volumes`. `None` for a named volume.
+fn bind_mount(volume: &Value, file: &Path) -> Option<(PathBuf, PathBuf)> {
+    let short = volume.as_str().map(with_defaults).unwrap_or_default();
+    let mut parts = short.split(':').map(str::to_owned);
+    let mut field = |name: &str| volume[name].as_str().map(with_defaults).or_else(|| parts.next());
+    let (source, target) = (field("source")?, field("target")?);
+    let is_path = source.contains(['/', '?']) || source == "." || volume["type"] == "bind";
+    is_path.then(|| (target.into(), file.with_file_name("").join(source).components().collect()))
 }
 
 /// `None` for another kind of file. The parser's own errors quote their input, which may have secrets.
 fn parse(file: &Path, text: &str) -> Result<Option<ComposeFile>, Remark> {
     let has_key = |key: &str| files::lines(text).any(|(_, line)| yaml_entry(line).0 == key);
-    match serde_saphyr::from_str(text) {
+    match parse_services(text) {
         Ok(compose) => Ok(Some(compose)),
-        Err(error) if !broker_services(text).is_empty() || has_key("environment") && has_key("ports") => {
-            let line = error.location().map_or(1, |location| location.line() as usize);
+        Err(line) if !broker_services(text).is_empty() || has_key("environment") && has_key("ports") => {
             Err(Remark::at(&Location { file: file.display().to_string(), line }, UNREADABLE))
         }
         Err(_) => Ok(None),
     }
 }
 
+/// The error is a line number.
+fn parse_services(text: &str) -> Result<ComposeFile, usize> {
+    serde_saphyr::from_str(text).or_else(|error| {
+        // The first format of Compose had its services at the top level.
+        let services: BTreeMap<String, Option<Service>> = serde_saphyr::from_str(text).unwrap_or_default();
+        let has_broker = services.values().flatten().any(|service| service.has_emqx_image() && service.ports.is_some());
+        let line = error.location().map_or(1, |location| location.line() as usize);
+        if has_broker { Ok(ComposeFile { services, networks: None }) } else { Err(line) }
+    })
+}
+
+impl Service {
+    fn has_emqx_image(&self) -> bool {
+        self.image.as_deref().is_some_and(is_emqx)
+    }
+
+    fn has_profile(&self) -> bool {
+        self.profiles.as_ref().is_some_and(|profiles| !profiles.is_empty())
+    }
+}
+
 impl ComposeFile {
-    /// The services with EMQX's image or settings, or else all, because one of them must be EMQX.
-    fn brokers(&self, text: &str) -> Vec<&Service> {
+    /// The services with EMQX's image or settings, or else with its name, or else all, because one of them must be EMQX.
+    fn brokers(&self, text: &str) -> Vec<(&str, &Service)> {
         let by_lines = broker_services(text);
         let names: Vec<_> = by_lines.iter().filter_map(|lines| Some(yaml_entry(lines.first()?.trim()).0)).collect();
         let mut all: Vec<_> = self.services.iter().filter_map(|(name, it)| Some((&**name, it.as_ref()?))).collect();
-        keep_if_any(&mut all, |(name, service)| names.contains(name) || service.image.as_deref().is_some_and(is_emqx));
+        let is_broker = |(name, service): &(&str, &Service)| names.contains(name) || service.has_emqx_image();
+        if !keep_if_any(&mut all, is_broker) {
+            keep_if_any(&mut all, |(name, _)| *name == "emqx");
+        }
         // A service with a profile may not run.
-        keep_if_any(&mut all, |(_, service)| service.profiles.as_ref().is_none_or(Vec::is_empty));
-        all.into_iter().map(|(_, service)| service).collect()
+        keep_if_any(&mut all, |(_, service)| !service.has_profile());
+        all
     }
 
-    /// The address of a port that names none. `None` if all networks of the service are internal.
+    /// The address of a port that names none. `None` if all networks of the service may be internal.
     fn default_address(&self, service: &Service) -> Option<IpAddr> {
         let names = match &service.networks {
             Some(Value::Array(names)) if !names.is_empty() => names.iter().filter_map(Value::as_str).collect(),
@@ -94,60 +177,22 @@ impl ComposeFile {
             _ => vec!["default"],
         };
         let network = |name: &str| self.networks.as_ref().and_then(|all| all.get(name)).unwrap_or(&Value::Null);
-        let is_internal = |network: &Value| network["internal"] == true || network["internal"] == "true";
+        let is_internal = |network: &Value| {
+            network["internal"] == true || network["internal"].as_str().is_some_and(|it| with_defaults(it) != "false")
+        };
         let routed: Vec<_> = names.into_iter().map(network).filter(|network| !is_internal(network)).collect();
         let binding = routed.iter().find_map(|network| network["driver_opts"][HOST_BINDING].as_str());
         (!routed.is_empty()).then(|| binding.map_or(ALL, parse_address))
     }
 }
 
-fn keep_if_any<T>(items: &mut Vec<T>, is_wanted: impl Fn(&T) -> bool) {
-    if items.iter().any(&is_wanted) {
+/// Returns whether there was any.
+fn keep_if_any<T>(items: &mut Vec<T>, is_wanted: impl Fn(&T) -> bool) -> bool {
+    let has_any = items.iter().any(&is_wanted);
+    if has_any {
         items.retain(is_wanted);
     }
-}
-
-/// An element of `ports` that cannot be read publishes nothing.
-fn publish(ports: &mut Ports, port: &Value, default_address: IpAddr) {
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), with_defaults);
-    let (target, address) = match port.get("target") {
-        Some(_) if port.get("protocol").is_some_and(|protocol| protocol != "tcp") => return,
-        Some(target) => (text(target), port.get("host_ip").map(text)),
-        None => {
-            let short = text(port);
-            let mut parts = short.rsplitn(3, ':').map(str::to_owned);
-            let (target, on_host) = (parts.next().unwrap_or_default(), parts.next());
-            // An unknown variable for the port may have an address too.
-            (target, parts.next().or(on_host.filter(|port| port.contains('?'))))
-        }
-    };
-    let address = address.map_or(default_address, |address| parse_address(&address));
-    let target = target.trim_end_matches("/tcp");
-    let (first, last) = target.split_once('-').unwrap_or((target, target));
-    let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse()) else { return };
-    for port in first..=last {
-        let known = ports.entry(port).or_insert(address);
-        if address.is_unspecified() {
-            *known = address;
-        }
-    }
-}
-
-fn parse_address(text: &str) -> IpAddr {
-    text.trim_matches(['[', ']']).parse().unwrap_or(LOOPBACK)
-}
-
-/// Replaces a variable such as `${PORT:-1883}` with its default, and any other with `?`.
-fn with_defaults(text: &str) -> String {
-    let mut parts = text.split("${");
-    let mut all = parts.next().unwrap_or_default().replace('$', "?");
-    for part in parts {
-        let (variable, rest) = part.split_once('}').unwrap_or((part, ""));
-        let operator = variable.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
-        all += operator.trim_start_matches(':').strip_prefix('-').unwrap_or("?");
-        all += rest;
-    }
-    all
+    has_any
 }
 
 #[test]
@@ -175,7 +220,7 @@ fn ports_are_read_in_each_form_of_compose() {
         let text =
             format!("services:\n  a:\n    image: emqx\n    ports:{ports}\n  b:\n    image: redis\n    ports: [6379]");
         let expected = expected.iter().filter_map(|(port, address)| Some((*port, address.parse().ok()?))).collect();
-        let found = published_ports(&[(Path::new("compose.yaml"), text)]).ok().flatten();
+        let found = read(&[(Path::new("compose.yaml"), text)]).ok().and_then(|it| it.ports);
         assert_eq!(found, Some(expected), "{ports}");
     }
 }

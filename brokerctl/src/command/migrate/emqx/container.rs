@@ -5,8 +5,9 @@ use std::net::IpAddr;
 
 use super::super::listener::Listener;
 use super::super::report::Report;
-use super::compose::{ALL, LOOPBACK, Ports, is_compose_file};
+use super::compose::is_compose_file;
 use super::deployment::yaml_entry;
+use super::published_ports::{ALL, LOOPBACK, Ports};
 use super::{common_names, images};
 
 /// Whether a file with variables shows that EMQX has its own loopback address. `docker exec` always sets `HOSTNAME`.

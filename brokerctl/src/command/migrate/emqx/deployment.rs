@@ -222,3 +222,16 @@ pub(super) fn is_emqx(image: &str) -> bool {
     let name = image.rsplit('/').next().and_then(|it| it.split([':', '@']).next()).unwrap_or_default();
     matches!(name.trim_matches(['"', '\'']), "emqx" | "emqx-enterprise")
 }
+
+/// Replaces a variable such as `${PORT:-1883}` with its default, and any other with `?`.
+pub(super) fn with_defaults(text: &str) -> String {
+    let mut parts = text.split("${");
+    let mut all = parts.next().unwrap_or_default().replace('$', "?");
+    for part in parts {
+        let (variable, rest) = part.split_once('}').unwrap_or((part, ""));
+        let operator = variable.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        all += operator.trim_start_matches(':').strip_prefix('-').unwrap_or("?");
+        all += rest;
+    }
+    all
+}

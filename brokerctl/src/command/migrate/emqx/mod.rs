@@ -35,6 +35,7 @@ mod name_patterns;
 mod node;
 mod proxies;
 mod public_key;
+mod published_ports;
 mod releases;
 mod rules;
 mod scopes;
@@ -137,7 +138,11 @@ impl Emqx {
         let archive = read_archive(&archives)?;
         let archive = archive.as_ref();
         let main = sources::main_file(if files.is_empty() { &archives } else { &files });
-        let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc");
+        // `Sources` reports a file that cannot be read.
+        let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
+        let compose = compose::read(&env_texts);
+        let mounts = compose.as_ref().map(|it| it.mounts.clone()).unwrap_or_default();
+        let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts);
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let stated = context::stated_releases(self.emqx_version, archive)?;
         // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.
@@ -151,15 +156,9 @@ impl Emqx {
         }
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
-        // `Sources` has reported a file that cannot be read.
-        let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
         let known = stated.unwrap_or(if is_newer { Releases::OF_6 } else { Releases::ALL });
         let tags = env_texts.iter().flat_map(|(_, text)| images::releases(text));
-        let ports = compose::published_ports(&env_texts).unwrap_or_else(|unreadable| {
-            // The other reasons, such as an unknown alias, are more exact.
-            gaps.extend(gaps.is_empty().then_some(unreadable));
-            Some(compose::Ports::new())
-        });
+        let ports = compose::ports_and_gaps(compose, &mut gaps);
         let context = EmqxContext {
             paths: &paths,
             version: if is_newer { Some(Version::Six) } else { version },

@@ -6,6 +6,7 @@ use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
+use super::compose::EMQX_DIR;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
 use super::environment::Environment;
 use super::hocon::Document;
@@ -51,7 +52,9 @@ pub(super) fn in_etc(main: &Path) -> PathBuf {
 /// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
 pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
     let inner = ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start));
-    let path = inner.map_or_else(|| paths.find(Path::new("..").join(path)), |inner| paths.find(inner));
+    let in_container = Path::new(EMQX_DIR).join(inner.map_or_else(|| path.to_owned(), |inner| format!("etc/{inner}")));
+    let unmounted = || inner.map_or_else(|| paths.find(Path::new("..").join(path)), |inner| paths.find(inner));
+    let path = paths.find_mounted(&in_container).unwrap_or_else(unmounted);
     std::path::absolute(&path).unwrap_or(path)
 }
 
@@ -98,6 +101,7 @@ impl Sources<'_> {
         for layer in [Layer::Cluster, Layer::ClusterOverride, Layer::LocalOverride] {
             self.discover(&mut files, layer, &configs, report);
         }
+        gaps.extend(self.unread_mounts(&files));
         let count = |wanted: &[Layer]| files.iter().filter(|file| wanted.contains(&layer(file))).count();
         let (mains, saved) = (count(&[Layer::Main]), count(&[Layer::Cluster, Layer::ClusterOverride]));
         let unused: &[Layer] =
@@ -118,6 +122,18 @@ impl Sources<'_> {
         Ok(loaded)
     }
 
+    /// The configuration files that Compose mounts, and that were found under neither of their names.
+    fn unread_mounts(&self, files: &[PathBuf]) -> Vec<Remark> {
+        let is_read = |path: &Path| files.iter().any(|file| file.file_name() == path.file_name());
+        let unread = |(target, source): (&PathBuf, &PathBuf)| {
+            let (_, name) = LAYERS.iter().find(|(_, name)| target.ends_with(name))?;
+            let why =
+                format!("Compose mounts {} as {name}, which may contain restrictions: name it too", source.display());
+            (!is_read(target) && !is_read(source)).then(|| Remark::at(self.top, why))
+        };
+        self.paths.mounts().iter().filter_map(unread).collect()
+    }
+
     fn discover(&self, files: &mut Vec<PathBuf>, wanted: Layer, dir: &Path, report: &mut Report) {
         let found = LAYERS.iter().filter(|(layer, _)| *layer == wanted).map(|(_, name)| dir.join(name));
         // A directory that cannot be entered may hide the file, so the attempt to read it must fail.
@@ -132,7 +148,8 @@ impl Sources<'_> {
     fn environment(&self, gaps: &mut Vec<Remark>, report: &mut Report) -> Result<Environment, Failure> {
         let mut environment = Environment::from_process();
         // EMQX's start script reads this file last.
-        let own = Some(self.paths.find("emqx.env")).filter(|file| file.exists());
+        let mounted = self.paths.find_mounted(&Path::new(EMQX_DIR).join("etc/emqx.env"));
+        let own = Some(mounted.unwrap_or_else(|| self.paths.find("emqx.env"))).filter(|file| file.exists());
         for file in self.env_files.iter().chain(&own) {
             let text = deployment::without_other_services(&read(file)?);
             gaps.extend(deployment::find_env_import_problems(&text, file));
