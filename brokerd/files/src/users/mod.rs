@@ -16,6 +16,8 @@ pub use self::table::has_columns;
 pub const DEMOTED: &str = "is an ordinary user, but `authz.superusers` names it, so no rule would apply to it. Remove it from \
                            that key on all nodes, and run `brokerctl conf reload`";
 const NOT_EMQX: &str = "is not a user in the format of EMQX";
+const OTHER_WORD_FOR_TRUE: &str = "this user counts as a superuser, although EMQX's own import takes only `true` for that. \
+                                   Check whether it was one. Later users are not listed";
 const COMMENT_MARKS: [&str; 3] = ["#", "//", "/*"];
 
 /// Missing columns are empty.
@@ -80,6 +82,10 @@ pub fn is_superuser(value: &Value) -> Result<bool, String> {
     }
 }
 
+fn is_superuser_only_here((name, value): &(String, Value)) -> bool {
+    name.eq_ignore_ascii_case("is_superuser") && value != "true" && is_superuser(value) == Ok(true)
+}
+
 /// `None` if the text is neither a JSON list, nor a table with a column for user names.
 #[must_use]
 pub fn read(text: &str) -> Option<UserFile> {
@@ -88,13 +94,21 @@ pub fn read(text: &str) -> Option<UserFile> {
     let rows = if text.lines().map(str::trim).find(|line| !is_comment(line))?.starts_with('[') {
         read_json(text, &mut file)
     } else {
-        Table::find(text)?.rows(&mut file).into_iter().map(|(place, row)| (place, User::new(row))).collect()
+        let rows = Table::find(text)?.rows(&mut file);
+        if let Some((place, _)) = rows.iter().find(|(_, row)| row.iter().any(is_superuser_only_here)) {
+            file.notes.push(format!("{place}: {OTHER_WORD_FOR_TRUE}"));
+        }
+        rows.into_iter().map(|(place, row)| (place, User::new(row))).collect()
     };
     for (place, user) in rows {
         match user {
             Ok(user) => file.users.push((place, user)),
             Err(why) => file.errors.push(format!("{place}: {why}")),
         }
+    }
+    // A list that names superusers is not silent about the other users.
+    if file.users.iter().any(|(_, user)| user.is_superuser.is_some()) {
+        file.users.iter_mut().for_each(|(_, user)| _ = user.is_superuser.get_or_insert(false));
     }
     if let Some((place, _)) = file.users.iter().find(|(_, user)| user.password != user.password.trim()) {
         let why = "a password begins or ends with a space, which is part of it. Later users are not listed";
@@ -122,6 +136,14 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
+
+    #[test]
+    fn superuser_in_another_spelling_than_that_of_emqx_gets_a_note() {
+        for (word, notes) in [("true", 0), ("FALSE", 0), ("TRUE", 1), ("1", 1)] {
+            let file = read(&format!("user_id,password,is_superuser\nann,pw,{word}\n")).unwrap();
+            assert_eq!(file.notes.len(), notes, "{word}");
+        }
+    }
 
     #[test]
     fn space_around_a_password_gets_a_note_in_both_formats() {

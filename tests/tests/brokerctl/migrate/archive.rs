@@ -288,7 +288,11 @@ async fn demoted_superuser_stops_each_import() {
     std::fs::write(dir.path().join("users.csv"), "user_id,password,is_superuser\nann,word,no\nroot,word,").unwrap();
     let of_emqx_4 = json!({"auth_mnesia": [{"login": "root", "password": "c2FsdHNhbHR3b3Jk", "is_superuser": false}]});
     std::fs::write(dir.path().join("four.json"), of_emqx_4.to_string()).unwrap();
-    for file in ["later.tar.gz", "later.tar.gz --replace", "later.tar.gz --dry-run", "users.csv", "four.json"] {
+    let list =
+        json!([{"user_id": "ann", "password": "word", "is_superuser": false}, {"user_id": "root", "password": "word"}]);
+    std::fs::write(dir.path().join("list.json"), list.to_string()).unwrap();
+    let archives = ["later.tar.gz", "later.tar.gz --replace", "later.tar.gz --dry-run"];
+    for file in archives.into_iter().chain(["users.csv", "four.json", "list.json"]) {
         let refused = shell(dir.path(), &format!("brokerctl users import {file}")).await;
         assert!(refused.code == 1 && refused.stderr.contains("`authz.superusers` names it"), "{file}: {refused:?}");
         for name in ["root", "ann"] {
