@@ -13,7 +13,7 @@ use platform::hash::RandomState;
 
 use super::super::{PeerSet, PeerSlot};
 use super::local::LocalMembers;
-use super::state::{GroupFlags, MemberId, MemberState, Summary};
+use super::state::{GroupFlags, MemberId, MemberState, Summary, mix};
 use super::{Presence, SelectionInput, Strategy, Target, Weight};
 
 #[derive(Debug)]
@@ -136,7 +136,10 @@ impl Group {
         match strategy {
             Strategy::RoundRobin => self.choose_by_number(terms, false, |turn| turn.fetch_add(1, Relaxed)),
             Strategy::Local => self.choose_by_number(terms, true, |turn| turn.fetch_add(1, Relaxed)),
-            Strategy::Random => self.choose_by_number(terms, false, |turn| random.hash_one(turn.fetch_add(1, Relaxed))),
+            // With some seeds, the low bits of this hash are uneven for consecutive numbers.
+            Strategy::Random => {
+                self.choose_by_number(terms, false, |turn| mix(random.hash_one(turn.fetch_add(1, Relaxed))))
+            }
             // The first in the list stays the first until it leaves.
             Strategy::Sticky => self.choose_by_number(terms, false, |_| 0),
             Strategy::HashClientId => self.choose_by_key(terms, terms.key),
