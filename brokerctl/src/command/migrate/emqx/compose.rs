@@ -1,10 +1,11 @@
 //! Reads the ports and the mounts that Compose files give to EMQX.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::super::paths::Mounts;
@@ -37,7 +38,7 @@ struct ComposeFile {
 #[derive(Deserialize)]
 struct Service {
     image: Option<String>,
-    build: Option<Value>,
+    build: Option<IgnoredAny>,
     network_mode: Option<String>,
     /// A list of names, or a mapping with them as keys.
     networks: Option<Value>,
@@ -54,11 +55,12 @@ pub(super) fn is_compose_file(text: &str) -> bool {
 pub(super) fn read(files: &[(&Path, String)]) -> Result<Container, Remark> {
     let (mut container, mut ports) = (Container::default(), BTreeMap::<String, Ports>::new());
     let has_cluster = files.iter().any(|(_, text)| files::lines(text).any(|(_, line)| line.contains("EMQX_CLUSTER__")));
-    let mut mounted_by = BTreeMap::new();
+    let (mut known, mut mounted_by) = (BTreeSet::new(), BTreeMap::new());
     for (file, text) in files {
         let Some(compose) = parse(file, text)? else { continue };
         container.gaps.extend(unread_override(file, files));
-        for (name, service) in compose.brokers(text) {
+        for (name, service) in compose.brokers(text, &known) {
+            known.insert(name.to_owned());
             let is_node = has_cluster && !service.has_profile();
             let name = if is_node { "" } else { name };
             for (target, source) in service.volumes.iter().flatten().filter_map(|volume| bind_mount(volume, file)) {
@@ -155,13 +157,18 @@ impl Service {
 }
 
 impl ComposeFile {
-    /// The services with EMQX's image or settings, or else with its name, or else all, because one of them must be EMQX.
-    fn brokers(&self, text: &str) -> Vec<(&str, &Service)> {
+    /// The services with EMQX's image or settings, and those that are `known` from earlier files. Without any, the service with
+    /// its name, or else all, because one of them must be EMQX.
+    fn brokers(&self, text: &str, known: &BTreeSet<String>) -> Vec<(&str, &Service)> {
         let by_lines = broker_services(text);
         let names: Vec<_> = by_lines.iter().filter_map(|lines| Some(yaml_entry(lines.first()?.trim()).0)).collect();
         let mut all: Vec<_> = self.services.iter().filter_map(|(name, it)| Some((&**name, it.as_ref()?))).collect();
-        let is_broker = |(name, service): &(&str, &Service)| names.contains(name) || service.has_emqx_image();
-        if !keep_if_any(&mut all, is_broker) {
+        let is_broker = |(name, service): &(&str, &Service)| {
+            names.contains(name) || service.has_emqx_image() || known.contains(*name)
+        };
+        if !known.is_empty() {
+            all.retain(is_broker);
+        } else if !keep_if_any(&mut all, is_broker) {
             keep_if_any(&mut all, |(name, _)| *name == "emqx");
         }
         // A service with a profile may not run.
@@ -222,5 +229,15 @@ fn ports_are_read_in_each_form_of_compose() {
         let expected = expected.iter().filter_map(|(port, address)| Some((*port, address.parse().ok()?))).collect();
         let found = read(&[(Path::new("compose.yaml"), text)]).ok().and_then(|it| it.ports);
         assert_eq!(found, Some(expected), "{ports}");
+    }
+}
+
+#[test]
+fn override_file_adds_only_the_ports_of_emqx() {
+    let second = "services:\n  a:\n    ports: [8883]\n    volumes: !reset []\n  b:\n    ports: [1884]";
+    for variable in ["EMQX_NAME", "EMQX_CLUSTER__NAME"] {
+        let first = format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    environment: [{variable}=a]");
+        let found = read(&[(Path::new("first.yaml"), first), (Path::new("second.yaml"), second.to_owned())]);
+        assert_eq!(found.ok().and_then(|it| it.ports), Some(Ports::from([(1883, ALL), (8883, ALL)])), "{variable}");
     }
 }
