@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use super::report::{Location, Report};
 
@@ -19,8 +19,24 @@ fn parse_mapping(text: &str) -> Result<(PathBuf, PathBuf), String> {
     pair.map(|(from, to)| (from.into(), to.into())).ok_or_else(|| why.to_owned())
 }
 
-/// The file or directory of the host for each path of the container.
-pub(super) type Mounts = BTreeMap<PathBuf, PathBuf>;
+/// The file or directory of the host for each path of the container. `None` for a volume.
+pub(super) type Mounts = BTreeMap<PathBuf, Option<PathBuf>>;
+
+/// Where a file of the container is on this machine.
+pub(super) enum Origin {
+    /// `--map-path` names it.
+    Mapped(PathBuf),
+    Mounted(PathBuf),
+    /// The source of its mount is not on this machine. An optional file is in a directory that may really be empty.
+    Missing {
+        file: PathBuf,
+        is_optional: bool,
+    },
+    /// It is in the image or in a volume. A file of that name beside the main file is another one.
+    Container,
+    /// The files beside the main file may be those of the container.
+    Unknown,
+}
 
 #[derive(Debug)]
 pub(super) struct Paths {
@@ -28,6 +44,8 @@ pub(super) struct Paths {
     dir: PathBuf,
     mappings: Mappings,
     mounts: Mounts,
+    /// If so, the files beside it belong to the host, and are no copy of the container's directory.
+    is_main_mounted: bool,
     /// The directory of the main file in the official image.
     image_dir: &'static str,
     /// Paths of the image, and where they were found instead.
@@ -37,38 +55,67 @@ pub(super) struct Paths {
 impl Paths {
     pub(super) fn new(main: &Path, mappings: Mappings, image_dir: &'static str) -> Self {
         let dir = main.parent().unwrap_or(Path::new("")).to_owned();
-        Self { dir, mappings, mounts: Mounts::new(), image_dir, guesses: RefCell::default() }
+        Self { dir, mappings, mounts: Mounts::new(), is_main_mounted: false, image_dir, guesses: RefCell::default() }
     }
 
-    pub(super) fn with_mounts(self, mounts: Mounts) -> Self {
-        Self { mounts, ..self }
+    pub(super) fn with_mounts(self, mounts: Mounts, main: &Path) -> Self {
+        let may_be_main = |source: &PathBuf| source.file_name() == main.file_name() && !source.exists();
+        let is_main_mounted = path_behind(&mounts, main).is_some() || mounts.values().flatten().any(may_be_main);
+        Self { mounts, is_main_mounted, ..self }
     }
 
-    pub(super) const fn mounts(&self) -> &Mounts {
-        &self.mounts
-    }
-
-    /// The source of a mounted path, unless `--map-path` names another. A missing source may have been copied elsewhere.
-    /// But if a mount has renamed it, a file with the usual name is the wrong one.
-    pub(super) fn find_mounted(&self, path: &Path) -> Option<PathBuf> {
-        if self.mappings.all.iter().any(|(from, _)| path.starts_with(from)) {
-            return None;
+    /// Never takes another file for one that is mounted, because that may allow more.
+    pub(super) fn origin(&self, in_container: &Path) -> Origin {
+        let path = normalized(in_container);
+        let mount =
+            self.mounts.iter().rev().find_map(|(target, source)| Some((source, path.strip_prefix(target).ok()?)));
+        let mount = mount.and_then(|(source, rest)| Some((source.as_ref()?, rest)));
+        let is_own_mount = mount.is_some_and(|(_, rest)| rest.as_os_str().is_empty());
+        match (self.mapped(&path), mount) {
+            (Some(file), _) if is_own_mount && !file.exists() => Origin::Missing { file, is_optional: false },
+            (Some(file), _) if mount.is_some() || self.is_main_mounted || file.exists() => Origin::Mapped(file),
+            (_, Some((source, rest))) if source.exists() => Origin::Mounted(joined(source, rest)),
+            (_, Some((source, rest))) => {
+                let is_literal = !source.to_string_lossy().contains(['$', '~', '\\', ':']);
+                Origin::Missing { file: joined(source, rest), is_optional: is_literal && !is_own_mount }
+            }
+            (_, None) if self.is_main_mounted => Origin::Container,
+            (_, None) => Origin::Unknown,
         }
-        let (target, source) = self.mounts.iter().rfind(|(target, _)| path.starts_with(target))?;
-        let found: PathBuf = source.components().chain(path.strip_prefix(target).ok()?.components()).collect();
-        let is_renamed_file = path.extension().is_some() && found.file_name() != path.file_name();
-        (found.exists() || is_renamed_file).then_some(found)
+    }
+
+    /// `None` if neither a mount nor a mapping says where the file is.
+    pub(super) fn find_known(&self, in_container: &Path) -> Option<PathBuf> {
+        match self.origin(in_container) {
+            Origin::Mapped(file) | Origin::Mounted(file) | Origin::Missing { file, .. } => Some(file),
+            Origin::Container => Some(in_container.to_owned()),
+            Origin::Unknown => None,
+        }
+    }
+
+    /// The path of a mapped or mounted file of this machine.
+    pub(super) fn path_in_container(&self, file: &Path) -> Option<PathBuf> {
+        let mapped = self.mappings.all.iter().map(|(from, to)| (from.clone(), Some(to.clone()))).collect();
+        path_behind(&mapped, file).or_else(|| path_behind(&self.mounts, file))
+    }
+
+    /// The file that `file` means by the path `name`.
+    pub(super) fn find_beside(&self, file: &Path, name: &str) -> PathBuf {
+        let of_copy = || Some(Path::new(self.image_dir).join(file.strip_prefix(&self.dir).ok()?));
+        let in_container = self.path_in_container(file).or_else(of_copy).unwrap_or_default().with_file_name(name);
+        let known = in_container.is_absolute().then(|| self.find_known(&in_container)).flatten();
+        known.unwrap_or_else(|| if name.starts_with('/') { self.find(name) } else { file.with_file_name(name) })
     }
 
     /// A relative path begins at the directory of the main file.
     pub(super) fn find(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
+        self.mapped(path).or_else(|| self.guess(path)).unwrap_or_else(|| self.dir.join(path))
+    }
+
+    fn mapped(&self, path: &Path) -> Option<PathBuf> {
         let mapped = self.mappings.all.iter().filter_map(|(from, to)| Some((to, path.strip_prefix(from).ok()?)));
-        match mapped.min_by_key(|(_, rest)| rest.components().count()) {
-            Some((to, rest)) if rest.as_os_str().is_empty() => to.clone(),
-            Some((to, rest)) => to.join(rest),
-            None => self.guess(path).unwrap_or_else(|| self.dir.join(path)),
-        }
+        mapped.min_by_key(|(_, rest)| rest.components().count()).map(|(to, rest)| joined(to, rest))
     }
 
     /// Volumes usually have the same layout as the image.
@@ -91,6 +138,33 @@ impl Paths {
             report.note(top, format!("{path} is not on this machine, so {found} was used. --map-path changes this"));
         }
     }
+}
+
+/// The path in the container of a file of this machine, by the closest mount that has it.
+pub(super) fn path_behind(mounts: &Mounts, file: &Path) -> Option<PathBuf> {
+    let file = file.canonicalize().ok()?;
+    let behind = mounts.iter().filter_map(|(target, source)| {
+        let source = source.as_ref()?.canonicalize().ok()?;
+        Some((target, file.strip_prefix(source).ok()?))
+    });
+    behind.min_by_key(|(_, rest)| rest.components().count()).map(|(target, rest)| joined(target, rest))
+}
+
+/// `Path::join` would append a slash to a file if `rest` is empty.
+fn joined(start: &Path, rest: &Path) -> PathBuf {
+    if rest.as_os_str().is_empty() { start.to_owned() } else { start.join(rest) }
+}
+
+/// An absolute path without `..`.
+pub(super) fn normalized(path: &Path) -> PathBuf {
+    let mut result = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => _ = result.pop(),
+            other => result.push(other),
+        }
+    }
+    result
 }
 
 /// A path as one word of a shell command.

@@ -111,39 +111,11 @@ async fn port_of_a_cluster_or_of_the_service_emqx_is_public() {
 }
 
 #[tokio::test]
-async fn rules_come_from_the_file_that_compose_mounts() {
-    let long = "{type: bind, source: ./real.conf, target: /opt/emqx/etc/acl.conf}";
-    let absolute = "authorization.sources = [{type = file, path = \"/opt/emqx/etc/acl.conf\"}]";
-    for (config, volume, topic) in [
-        ("mqtt {}", "./real.conf:/opt/emqx/etc/acl.conf:ro", Some("real")),
-        (absolute, long, Some("real")),
-        ("mqtt {}", "./missing.conf:/opt/emqx/etc/acl.conf", None),
-        ("mqtt {}", "${RULES}:/opt/emqx/etc/acl.conf", None),
-        ("mqtt {}", "./copied/acl.conf:/opt/emqx/etc/acl.conf", Some("beside")),
-    ] {
-        let compose = format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    volumes:\n    - {volume}");
-        let [real, beside] = ["real", "beside"].map(|topic| format!("{{allow, all, all, [\"{topic}\"]}}."));
-        let dir = directory(&[
-            ("emqx.conf", config),
-            ("acl.conf", &beside),
-            ("real.conf", &real),
-            ("compose.yaml", &compose),
-        ]);
-        let migrated = shell(dir.path(), MIGRATE).await;
-        let rules = std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap_or_default();
-        let allowed =
-            ["real", "beside"].into_iter().find(|topic| rules.contains(&format!("allow all publish \"{topic}\"")));
-        assert_eq!(allowed, topic, "{volume}: {rules} {migrated:?}");
-    }
-}
-
-#[tokio::test]
 async fn unread_file_of_compose_closes_the_listeners() {
     let service = "image: emqx\n    ports: [1883]";
     let mount = |name: &str, target: &str| format!("{service}\n    volumes:\n    - ./{name}:/opt/emqx/etc/{target}");
     for (services, other_file, reason) in [
         (service.to_owned(), "compose.override.yml", "Compose may add this file"),
-        (mount("more.hocon", "base.hocon"), "more.hocon", "as base.hocon"),
         (format!("{}\n  b:\n    {}", mount("x", "acl.conf"), mount("acl.conf", "acl.conf")), "x", "different files"),
     ] {
         let compose = format!("services:\n  a:\n    {services}");

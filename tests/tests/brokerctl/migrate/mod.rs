@@ -11,6 +11,7 @@ mod emqx;
 mod integration;
 mod mosquitto;
 mod mountpoints;
+mod mounts;
 mod properties;
 mod proxies;
 mod releases;

@@ -11,13 +11,12 @@ use serde_json::Value;
 use super::super::paths::Mounts;
 use super::super::report::{Location, Remark};
 use super::deployment::{broker_services, is_emqx, with_defaults, yaml_entry};
+use super::mounts::{Declared, Definitions, ServiceMounts};
 use super::published_ports::{ALL, Ports, parse_address, publish, published_by_both};
 
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const UNREADABLE: &str = "this is not valid in a Compose file, so the published ports are not known. Correct it, or give \
                           the output of `docker compose config` in --env";
-/// The directory of EMQX in its image.
-pub(super) const EMQX_DIR: &str = "/opt/emqx";
 
 /// What the Compose files say about the container of EMQX.
 #[derive(Default)]
@@ -33,6 +32,8 @@ pub(super) struct Container {
 struct ComposeFile {
     services: BTreeMap<String, Option<Service>>,
     networks: Option<BTreeMap<String, Value>>,
+    configs: Option<Definitions>,
+    secrets: Option<Definitions>,
 }
 
 #[derive(Deserialize)]
@@ -45,6 +46,8 @@ struct Service {
     ports: Option<Vec<Value>>,
     profiles: Option<Vec<String>>,
     volumes: Option<Vec<Value>>,
+    configs: Option<Vec<Value>>,
+    secrets: Option<Vec<Value>>,
 }
 
 pub(super) fn is_compose_file(text: &str) -> bool {
@@ -52,25 +55,19 @@ pub(super) fn is_compose_file(text: &str) -> bool {
 }
 
 /// The nodes of a cluster count as one container. Of other services, any may be the one that is migrated.
-pub(super) fn read(files: &[(&Path, String)]) -> Result<Container, Remark> {
+pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, Remark> {
     let (mut container, mut ports) = (Container::default(), BTreeMap::<String, Ports>::new());
     let has_cluster = files.iter().any(|(_, text)| files::lines(text).any(|(_, line)| line.contains("EMQX_CLUSTER__")));
-    let (mut known, mut mounted_by) = (BTreeSet::new(), BTreeMap::new());
+    let (mut known, mut mounts) = (BTreeSet::new(), ServiceMounts::default());
     for (file, text) in files {
-        let Some(compose) = parse(file, text)? else { continue };
+        let Some(mut compose) = parse(file, text)? else { continue };
+        mounts.add_file(file, compose.configs.take().unwrap_or_default(), compose.secrets.take().unwrap_or_default());
         container.gaps.extend(unread_override(file, files));
         for (name, service) in compose.brokers(text, &known) {
             known.insert(name.to_owned());
+            mounts.add_service(name, service.files(), file);
             let is_node = has_cluster && !service.has_profile();
             let name = if is_node { "" } else { name };
-            for (target, source) in service.volumes.iter().flatten().filter_map(|volume| bind_mount(volume, file)) {
-                let is_of_other = mounted_by.insert(target.clone(), name.to_owned()).is_some_and(|other| other != name);
-                let differs = container.mounts.insert(target.clone(), source.clone()).is_some_and(|it| it != source);
-                if is_of_other && differs && target.starts_with(Path::new(EMQX_DIR).join("etc")) {
-                    let why = format!("the services mount different files as {}: keep one service", target.display());
-                    container.gaps.push(Remark::at(&Location { file: file.display().to_string(), line: 1 }, why));
-                }
-            }
             // A file that only overrides variables says nothing about the network.
             let is_fragment = service.image.is_none() && service.build.is_none() && service.ports.is_none();
             if is_fragment || service.network_mode.as_deref() == Some("host") {
@@ -82,6 +79,9 @@ pub(super) fn read(files: &[(&Path, String)]) -> Result<Container, Remark> {
             }
         }
     }
+    let (mounts, gaps) = mounts.finish(main, ports.keys().all(String::is_empty) && has_cluster);
+    container.mounts = mounts;
+    container.gaps.extend(gaps);
     container.ports = ports.into_values().reduce(published_by_both);
     Ok(container)
 }
@@ -113,16 +113,6 @@ fn unread_override(file: &Path, named: &[(&Path, String)]) -> Option<Remark> {
     Some(Remark::at(&Location { file: unread.display().to_string(), line: 1 }, why))
 }
 
-/// The target and the source of an element of `volumes`. `None` for a named volume.
-fn bind_mount(volume: &Value, file: &Path) -> Option<(PathBuf, PathBuf)> {
-    let short = volume.as_str().map(with_defaults).unwrap_or_default();
-    let mut parts = short.split(':').map(str::to_owned);
-    let mut field = |name: &str| volume[name].as_str().map(with_defaults).or_else(|| parts.next());
-    let (source, target) = (field("source")?, field("target")?);
-    let is_path = source.contains(['/', '?']) || source == "." || volume["type"] == "bind";
-    is_path.then(|| (target.into(), file.with_file_name("").join(source).components().collect()))
-}
-
 /// `None` for another kind of file. The parser's own errors quote their input, which may have secrets.
 fn parse(file: &Path, text: &str) -> Result<Option<ComposeFile>, Remark> {
     let has_key = |key: &str| files::lines(text).any(|(_, line)| yaml_entry(line).0 == key);
@@ -142,13 +132,19 @@ fn parse_services(text: &str) -> Result<ComposeFile, usize> {
         let services: BTreeMap<String, Option<Service>> = serde_saphyr::from_str(text).unwrap_or_default();
         let has_broker = services.values().flatten().any(|service| service.has_emqx_image() && service.ports.is_some());
         let line = error.location().map_or(1, |location| location.line() as usize);
-        if has_broker { Ok(ComposeFile { services, networks: None }) } else { Err(line) }
+        if has_broker { Ok(ComposeFile { services, networks: None, configs: None, secrets: None }) } else { Err(line) }
     })
 }
 
 impl Service {
     fn has_emqx_image(&self) -> bool {
         self.image.as_deref().is_some_and(is_emqx)
+    }
+
+    fn files(&self) -> Declared<'_> {
+        let [volumes, configs, secrets] =
+            [&self.volumes, &self.configs, &self.secrets].map(|list| list.as_deref().unwrap_or_default());
+        Declared { volumes, configs, secrets }
     }
 
     fn has_profile(&self) -> bool {
@@ -213,8 +209,8 @@ fn ports_are_read_in_each_form_of_compose() {
         ),
         (" [\n      {target: 1883, host_ip: 127.0.0.2},\n      {target: 1, protocol: udp}]", &[(1883, "127.0.0.2")]),
         (" []", &[]),
-        ("\n      - \"${PORT:-1883}:1883\"\n      - ${IP:-0.0.0.0}:1:8883", &[(1883, "0.0.0.0"), (8883, "0.0.0.0")]),
-        ("\n      - ${BIND:-127.0.0.2:1}:1883\n      - ${BIND}:8883", &[(1883, "127.0.0.2"), (8883, "127.0.0.1")]),
+        ("\n      - \"${PORT:-1883}:1883\"\n      - ${IP:-0.0.0.0}:1:8883", &[(1883, "0.0.0.0"), (8883, "127.0.0.1")]),
+        ("\n      - ${BIND:-127.0.0.2:1}:1883\n      - ${BIND}:8883", &[(1883, "127.0.0.1"), (8883, "127.0.0.1")]),
         (
             "\n      - mode: ingress\n        host_ip: 127.0.0.2\n        target: 1883\n      - target: 1",
             &[(1883, "127.0.0.2"), (1, "0.0.0.0")],
@@ -227,7 +223,7 @@ fn ports_are_read_in_each_form_of_compose() {
         let text =
             format!("services:\n  a:\n    image: emqx\n    ports:{ports}\n  b:\n    image: redis\n    ports: [6379]");
         let expected = expected.iter().filter_map(|(port, address)| Some((*port, address.parse().ok()?))).collect();
-        let found = read(&[(Path::new("compose.yaml"), text)]).ok().and_then(|it| it.ports);
+        let found = read(&[(Path::new("compose.yaml"), text)], Path::new("")).ok().and_then(|it| it.ports);
         assert_eq!(found, Some(expected), "{ports}");
     }
 }
@@ -237,7 +233,8 @@ fn override_file_adds_only_the_ports_of_emqx() {
     let second = "services:\n  a:\n    ports: [8883]\n    volumes: !reset []\n  b:\n    ports: [1884]";
     for variable in ["EMQX_NAME", "EMQX_CLUSTER__NAME"] {
         let first = format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    environment: [{variable}=a]");
-        let found = read(&[(Path::new("first.yaml"), first), (Path::new("second.yaml"), second.to_owned())]);
+        let found =
+            read(&[(Path::new("first.yaml"), first), (Path::new("second.yaml"), second.to_owned())], Path::new(""));
         assert_eq!(found.ok().and_then(|it| it.ports), Some(Ports::from([(1883, ALL), (8883, ALL)])), "{variable}");
     }
 }

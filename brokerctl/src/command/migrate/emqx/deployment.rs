@@ -12,6 +12,8 @@ use super::environment::{PREFIX, is_setting, parse_assignment};
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
+/// Keys of a service that give it no variable, file or port.
+const HARMLESS_KEYS: [&str; 7] = ["depends_on", "deploy", "healthcheck", "labels", "logging", "restart", "ulimits"];
 const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
 /// Unlike the variables alone, this also has the ports and the image.
 const COMPOSE_REMEDY: &str = "Give the output of `docker compose config` in --env, with each variable on one line";
@@ -42,7 +44,9 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
         let (key, value) = yaml_entry(text);
         let is_below = |key: &str| parents.last().is_some_and(|parent| parent.key == key);
         let service = parents.iter().rfind(|parent| parent.key != "environment").map_or(0, |parent| parent.line);
-        if let Some((name, _)) = parse_assignment(text) {
+        if ["!reset", "!override"].iter().any(|tag| value.starts_with(tag)) && !HARMLESS_KEYS.contains(&key) {
+            gaps.push(remark(line, "this line removes something from another file"));
+        } else if let Some((name, _)) = parse_assignment(text) {
             services.entry(service).or_default().insert(name);
             let anchors = parents.iter().filter(|parent| parent.has_anchor);
             gaps.extend(anchors.map(|parent| remark(parent.line, "YAML anchors are not followed")));
@@ -50,8 +54,9 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
             gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
         } else if has_yaml_alias(text) {
             gaps.push(remark(line, "YAML aliases are not followed"));
-        } else if key == "ports" && value.starts_with('!') {
-            gaps.push(remark(line, "this line changes the ports of another file"));
+        } else if key == "volumes_from" {
+            let why = "this line mounts the files of another container: write them in `volumes` instead";
+            gaps.push(Remark::at(&Location { file: file.display().to_string(), line }, why));
         } else if names_env_source(text, key) && !matches!(value, "[]" | "{}" | "\"\"" | "''" | "null" | "~") {
             gaps.push(remark(line, "this line takes variables from another place, which may contain restrictions"));
         } else if key == "image" && is_emqx(value) && parents.first().is_some_and(|it| it.key == "services") {
@@ -215,7 +220,8 @@ fn names_env_source(text: &str, key: &str) -> bool {
 
 fn has_yaml_alias(text: &str) -> bool {
     let is_name = |word: &str| word.strip_prefix('*').is_some_and(|name| name.starts_with(char::is_alphanumeric));
-    text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
+    !HARMLESS_KEYS.contains(&yaml_entry(text).0)
+        && text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
 }
 
 pub(super) fn is_emqx(image: &str) -> bool {

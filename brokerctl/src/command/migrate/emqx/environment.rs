@@ -33,7 +33,7 @@ impl Environment {
     /// Returns the number of variables. `gaps` gets the conflicts with earlier files.
     pub(super) fn add(&mut self, text: &str, file: &Path, gaps: &mut Vec<Remark>) -> Result<usize, Remark> {
         let (mut seen, is_compose) = (BTreeMap::new(), text.lines().any(|line| line.starts_with("services:")));
-        for (line, text) in files::lines(text).filter(|(_, text)| text.contains(PREFIX)) {
+        for (line, text) in files::lines(text).filter(|(_, text)| has_name(text)) {
             let place = Location { file: file.display().to_string(), line };
             let Some((name, value)) = parse_assignment(text) else {
                 if is_compose && is_port_mapping(text) {
@@ -130,6 +130,11 @@ pub(super) fn parse_assignment(line: &str) -> Option<(String, String)> {
         && (value.is_empty() || value.starts_with(['|', '>']));
     let value = unquoted(value).filter(|_| is_name && !continues && !has_second_variable(value))?;
     Some((name.to_owned(), value))
+}
+
+/// The prefix inside a name, as in `SHOP_EMQX_URL`, belongs to another program.
+fn has_name(line: &str) -> bool {
+    line.match_indices(PREFIX).any(|(at, _)| !line[..at].ends_with('_'))
 }
 
 /// Whether a line is like `- "${EMQX_PORT:-1883}:1883"`, which reads a variable of Compose and sets none.

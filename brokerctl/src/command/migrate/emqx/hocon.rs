@@ -154,12 +154,9 @@ impl<'t> Reader<'t, '_, '_> {
         if self.document.includes > MAX_INCLUDES || self.depth > MAX_DEPTH {
             return Err(self.error("too many files are included. Does a file include itself?"));
         }
-        let file = if name.starts_with('/') {
-            self.document.paths.find(&name)
-        } else {
-            let (beside, other) = (self.file.with_file_name(&name), self.document.include_dir.join(&name));
-            if !beside.exists() && other.exists() { other } else { beside }
-        };
+        let paths = self.document.paths;
+        let (beside, other) = (paths.find_beside(self.file, &name), self.document.include_dir.join(&name));
+        let file = if !beside.exists() && !name.starts_with('/') && other.exists() { other } else { beside };
         match read_text(&file) {
             Ok(text) => {
                 let depth = self.depth + 1;

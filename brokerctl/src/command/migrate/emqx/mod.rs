@@ -27,9 +27,11 @@ mod integration;
 mod jwt;
 mod known;
 mod later_features;
+mod layers;
 mod leftovers;
 mod listener_list;
 mod listeners;
+mod mounts;
 mod mqtt;
 mod name_patterns;
 mod node;
@@ -137,12 +139,12 @@ impl Emqx {
         let (archives, files): (Vec<_>, Vec<_>) = self.files.into_iter().partition(|file| is_archive(file));
         let archive = read_archive(&archives)?;
         let archive = archive.as_ref();
-        let main = sources::main_file(if files.is_empty() { &archives } else { &files });
+        let main = layers::main_file(if files.is_empty() { &archives } else { &files });
         // `Sources` reports a file that cannot be read.
         let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
-        let compose = compose::read(&env_texts);
+        let compose = compose::read(&env_texts, &main);
         let mounts = compose.as_ref().map(|it| it.mounts.clone()).unwrap_or_default();
-        let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts);
+        let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts, &main);
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let stated = context::stated_releases(self.emqx_version, archive)?;
         // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.

@@ -27,7 +27,10 @@ pub(super) fn publish(ports: &mut Ports, port: &Value, default_address: IpAddr) 
             (target, parts.next().or(on_host.filter(|port| port.contains('?'))))
         }
     };
-    let address = address.map_or(default_address, |address| parse_address(&address));
+    // The default of a variable may not apply.
+    let is_variable = port.get("host_ip").unwrap_or(port).as_str().is_some_and(|text| text.starts_with('$'));
+    let address =
+        address.map_or(default_address, |address| if is_variable { LOOPBACK } else { parse_address(&address) });
     let target = target.trim_end_matches("/tcp");
     let (first, last) = target.split_once('-').unwrap_or((target, target));
     let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse()) else { return };

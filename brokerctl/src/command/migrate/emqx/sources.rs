@@ -1,45 +1,20 @@
-//! Finds EMQX's files, and merges them and the environment in EMQX's order (`emqx_config:init_load`).
+//! Merges EMQX's files and the environment in EMQX's order (`emqx_config:init_load`).
 
 use std::path::{Path, PathBuf};
 
 use super::super::lines::read_text;
-use super::super::paths::Paths;
+use super::super::paths::{Origin, Paths};
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
-use super::compose::EMQX_DIR;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
 use super::environment::Environment;
 use super::hocon::Document;
+use super::layers::{Layer, Layers, missing_mount};
+use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
 use super::{compose, deployment, images};
 use crate::failure::Failure;
-
-/// Later layers take precedence. The environment comes after `Main`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Layer {
-    Base,
-    Cluster,
-    Main,
-    ClusterOverride,
-    LocalOverride,
-}
-
-const LAYERS: [(Layer, &str); 4] = [
-    (Layer::Base, "base.hocon"),
-    (Layer::Cluster, "cluster.hocon"),
-    (Layer::ClusterOverride, "cluster-override.conf"),
-    (Layer::LocalOverride, "local-override.conf"),
-];
-
-fn layer(file: &Path) -> Layer {
-    LAYERS.iter().find(|(_, name)| file.ends_with(name)).map_or(Layer::Main, |(layer, _)| *layer)
-}
-
-/// `emqx.conf`, whatever its name and position.
-pub(super) fn main_file(named: &[PathBuf]) -> PathBuf {
-    named.iter().find(|file| layer(file) == Layer::Main).or(named.first()).cloned().unwrap_or_default()
-}
 
 /// A file in EMQX's directory `etc`, where relative paths begin. `cluster.hocon` is elsewhere, unless it is a copy.
 pub(super) fn in_etc(main: &Path) -> PathBuf {
@@ -49,13 +24,28 @@ pub(super) fn in_etc(main: &Path) -> PathBuf {
     etc.map_or_else(|| main.to_owned(), |etc| etc.join("emqx.conf"))
 }
 
-/// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
+/// The file of this machine for a path in EMQX's settings.
 pub(super) fn resolve(path: &str, paths: &Paths) -> PathBuf {
-    let inner = ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start));
-    let in_container = Path::new(EMQX_DIR).join(inner.map_or_else(|| path.to_owned(), |inner| format!("etc/{inner}")));
-    let unmounted = || inner.map_or_else(|| paths.find(Path::new("..").join(path)), |inner| paths.find(inner));
-    let path = paths.find_mounted(&in_container).unwrap_or_else(unmounted);
+    absolute(paths.find_known(&in_container(path)).unwrap_or_else(|| nearby(path, paths)))
+}
+
+fn absolute(path: PathBuf) -> PathBuf {
     std::path::absolute(&path).unwrap_or(path)
+}
+
+/// EMQX replaces the variable with its directory `etc`. Relative paths begin above it.
+fn below_etc(path: &str) -> Option<&str> {
+    ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start))
+}
+
+fn in_container(path: &str) -> PathBuf {
+    let root = Path::new(EMQX_DIR);
+    below_etc(path).map_or_else(|| root.join(path), |inner| root.join("etc").join(inner))
+}
+
+/// Where the file is if the files around the main file have EMQX's layout.
+fn nearby(path: &str, paths: &Paths) -> PathBuf {
+    below_etc(path).map_or_else(|| paths.find(Path::new("..").join(path)), |inner| paths.find(inner))
 }
 
 pub(super) struct Sources<'a> {
@@ -87,75 +77,57 @@ impl Sources<'_> {
         let mut files: Vec<PathBuf> = self.files.iter().rev().cloned().collect();
         // A copy of cluster.hocon that the command names takes precedence.
         files.splice(..0, self.archive.filter(|it| it.config.is_some()).map(Survey::config_path));
-        self.discover(&mut files, Layer::Base, &self.paths.find(""), report);
-        let configs = match files.iter().find(|file| !matches!(layer(file), Layer::Base | Layer::Main)) {
-            Some(_) if self.archive.is_some() => self.paths.find(""),
-            Some(file) => file.with_file_name(""),
-            None => {
-                // This attempt fails if a substitution needs cluster.hocon. The second one reports other errors.
-                let first = self.merge(&files, &environment, Path::new(""), &mut Report::default()).ok();
-                let data = first.as_ref().and_then(|it| it.config.get("node.data_dir")?.text());
-                resolve(data.unwrap_or("data"), self.paths).join("configs")
-            }
-        };
-        for layer in [Layer::Cluster, Layer::ClusterOverride, Layer::LocalOverride] {
-            self.discover(&mut files, layer, &configs, report);
-        }
-        gaps.extend(self.unread_mounts(&files));
-        let count = |wanted: &[Layer]| files.iter().filter(|file| wanted.contains(&layer(file))).count();
-        let (mains, saved) = (count(&[Layer::Main]), count(&[Layer::Cluster, Layer::ClusterOverride]));
-        let unused: &[Layer] =
-            if count(&[Layer::ClusterOverride]) > 0 { &[Layer::Base, Layer::Cluster] } else { &[Layer::LocalOverride] };
-        for file in files.extract_if(.., |file| unused.contains(&layer(file))) {
-            let why = "this file is not used: EMQX reads either base.hocon and cluster.hocon, or else, if \
-                       cluster-override.conf exists, the override files";
-            report.warn(&Location { file: file.display().to_string(), line: 1 }, why);
-        }
-        let mut loaded = self.merge(&files, &environment, &configs, report)?;
+        let mut layers = Layers::new(files, self.is_complete, self.paths, self.top);
+        let etc = in_container("etc");
+        layers.discover(Layer::Main, &etc, None, report);
+        layers.discover(Layer::Base, &etc, Some(&self.paths.find("")), report);
+        let configs = self.discover_saved(&mut layers, &environment, report);
+        gaps.extend(layers.finish(report));
+        let mut loaded = self.merge(&layers, &environment, &configs, report)?;
         loaded.gaps.extend(gaps);
-        // A copy of cluster.hocon may have another name.
-        if !self.is_complete && (mains == 0 || mains + saved < 2) {
-            let file = if mains == 0 { "emqx.conf" } else { "data/configs/cluster.hocon" };
-            let why = format!("{file} may contain restrictions: name it too, or give --complete if EMQX has none");
-            loaded.gaps.push(Remark::at(self.top, why));
-        }
         Ok(loaded)
     }
 
-    /// The configuration files that Compose mounts, and that were found under neither of their names.
-    fn unread_mounts(&self, files: &[PathBuf]) -> Vec<Remark> {
-        let is_read = |path: &Path| files.iter().any(|file| file.file_name() == path.file_name());
-        let unread = |(target, source): (&PathBuf, &PathBuf)| {
-            let (_, name) = LAYERS.iter().find(|(_, name)| target.ends_with(name))?;
-            let why =
-                format!("Compose mounts {} as {name}, which may contain restrictions: name it too", source.display());
-            (!is_read(target) && !is_read(source)).then(|| Remark::at(self.top, why))
+    /// Adds the files in which EMQX saves the settings of the dashboard. Returns their directory.
+    fn discover_saved(&self, layers: &mut Layers<'_>, environment: &Environment, report: &mut Report) -> PathBuf {
+        // This attempt fails if a substitution needs cluster.hocon. The second one reports other errors.
+        let first = self.merge(layers, environment, Path::new(""), &mut Report::default()).ok();
+        let data = first.as_ref().and_then(|it| it.config.get("node.data_dir")?.text()).unwrap_or("data");
+        let configs = in_container(data).join("configs");
+        let nearby = match layers.files_of(&Layer::SAVED).next() {
+            Some(_) if self.archive.is_some() => self.paths.find(""),
+            Some(file) => file.with_file_name(""),
+            None => absolute(nearby(data, self.paths)).join("configs"),
         };
-        self.paths.mounts().iter().filter_map(unread).collect()
+        for layer in Layer::SAVED {
+            layers.discover(layer, &configs, Some(&nearby), report);
+        }
+        self.paths.find_known(&configs).unwrap_or(nearby)
     }
 
-    fn discover(&self, files: &mut Vec<PathBuf>, wanted: Layer, dir: &Path, report: &mut Report) {
-        let found = LAYERS.iter().filter(|(layer, _)| *layer == wanted).map(|(_, name)| dir.join(name));
-        // A directory that cannot be entered may hide the file, so the attempt to read it must fail.
-        for file in found.filter(|file| file.try_exists().unwrap_or(true)) {
-            if !files.iter().any(|named| layer(named) == wanted) {
-                report.note(self.top, format!("{} was read too, because EMQX reads it", file.display()));
-                files.push(file);
-            }
+    /// EMQX's start script reads `emqx.env` after all other variables.
+    fn own_variables(&self, gaps: &mut Vec<Remark>) -> Option<PathBuf> {
+        const FILE: &str = "etc/emqx.env";
+        if let Origin::Missing { file, is_optional: false } = self.paths.origin(&in_container(FILE)) {
+            gaps.push(Remark::at(self.top, missing_mount(&file, &in_container(FILE))));
         }
+        let file = self.paths.find_known(&in_container(FILE)).unwrap_or_else(|| nearby(FILE, self.paths));
+        file.exists().then_some(file)
     }
 
     fn environment(&self, gaps: &mut Vec<Remark>, report: &mut Report) -> Result<Environment, Failure> {
         let mut environment = Environment::from_process();
-        // EMQX's start script reads this file last.
-        let mounted = self.paths.find_mounted(&Path::new(EMQX_DIR).join("etc/emqx.env"));
-        let own = Some(mounted.unwrap_or_else(|| self.paths.find("emqx.env"))).filter(|file| file.exists());
+        let (own, mut tagged_files) = (self.own_variables(gaps), Vec::new());
         for file in self.env_files.iter().chain(&own) {
             let text = deployment::without_other_services(&read(file)?);
             gaps.extend(deployment::find_env_import_problems(&text, file));
             // The ports and the image of a service matter even without variables.
             let has_variables = environment.add(&text, file, gaps)? > 0;
-            let is_useless = !has_variables && !compose::is_compose_file(&text) && images::releases(&text).is_empty();
+            let tags = images::releases(&text);
+            if !tags.is_empty() && tags.iter().all(|tag| tag.version().is_some()) {
+                tagged_files.push(file.display().to_string());
+            }
+            let is_useless = !has_variables && !compose::is_compose_file(&text) && tags.is_empty();
             if is_useless && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
@@ -166,7 +138,9 @@ impl Sources<'_> {
         };
         for (key, place) in environment.remove(is_dead) {
             match (self.version, emqx_4_key(&key)) {
-                (None, Some(old)) => return Err(emqx_4_error(old, &place, None).into()),
+                (None, Some(old)) if !tagged_files.contains(&place.file) => {
+                    return Err(emqx_4_error(old, &place, None).into());
+                }
                 _ => dead_settings::note(&key, &place, report),
             }
         }
@@ -179,21 +153,20 @@ impl Sources<'_> {
 
     fn merge(
         &self,
-        files: &[PathBuf],
+        layers: &Layers<'_>,
         environment: &Environment,
         configs: &Path,
         report: &mut Report,
     ) -> Result<LoadedConfig, Failure> {
-        let mut files = files.to_vec();
-        files.sort_by_key(|file| layer(file));
+        let files = layers.in_order();
         let [mut lower, mut overrides] = [(); 2].map(|()| Document::new(self.top, self.paths, configs.to_owned()));
-        for file in &files {
+        for (layer, file) in &files {
             let text = match self.archive.filter(|archive| archive.config_path() == *file) {
                 Some(archive) => archive.config.clone().unwrap_or_default(),
                 None => read(file)?,
             };
             self.refuse_emqx_4(&text, file)?;
-            if layer(file) > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
+            if *layer > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
         }
         let variables = environment.settings(&mut lower);
         if variables.is_empty() && !environment.has_file() {
@@ -211,8 +184,8 @@ impl Sources<'_> {
             config.put(&keys, node).map_err(|why| Remark::at(&place, why))?;
         }
         config.merge(overrides.finish()?).map_err(|why| Remark::at(self.top, why))?;
-        let has_base_file = files.iter().any(|file| layer(file) == Layer::Base);
-        let files = files.iter().rev().map(|file| file.display().to_string()).collect();
+        let has_base_file = files.iter().any(|(layer, _)| *layer == Layer::Base);
+        let files = files.iter().rev().map(|(_, file)| file.display().to_string()).collect();
         Ok(LoadedConfig { config, files, gaps, has_base_file })
     }
 

@@ -1,0 +1,174 @@
+//! The container has the files that Compose mounts. Files of the same names on the host may allow more.
+
+use tempfile::TempDir;
+use tests::ctl::CtlOutput;
+
+use super::{directory, has_open_listeners, lost_settings, shell, written_config};
+
+const MAIN: &str = "./etc/emqx.conf:/opt/emqx/etc/emqx.conf";
+/// These stand for the settings that EMQX has, and for those that it lacks.
+const REAL: &str = "mqtt.max_inflight = 11";
+const OTHER: &str = "mqtt.max_inflight = 12";
+
+fn compose(volumes: &[&str], rest: &str) -> String {
+    format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    volumes: {volumes:?}\n{rest}")
+}
+
+async fn migrate(compose: &str, files: &[(&str, &str)], arguments: &str) -> (TempDir, CtlOutput) {
+    let standard = [("etc/emqx.conf", "authorization.sources = []"), ("compose.yaml", compose)];
+    let dir = directory(&[&standard, files].concat());
+    let command =
+        format!("brokerctl -o json migrate emqx --to new --complete --emqx-version 5 --env compose.yaml {arguments}");
+    let migrated = shell(dir.path(), &command).await;
+    (dir, migrated)
+}
+
+fn assert_uses_real_settings((dir, migrated): &(TempDir, CtlOutput), case: &str) {
+    assert_eq!(migrated.code, 0, "{case}: {migrated:?}");
+    assert!(written_config(dir.path()).contains("max_inflight = 11"), "{case}: {migrated:?}");
+}
+
+fn assert_closed((dir, migrated): &(TempDir, CtlOutput), reason: &str, case: &str) {
+    assert!(lost_settings(migrated).concat().contains(reason), "{case}: {migrated:?}");
+    assert!(!has_open_listeners(dir.path()), "{case}");
+}
+
+#[tokio::test]
+async fn settings_come_from_the_mounted_files() {
+    for (volume, real, other) in [
+        ("./d:/opt/emqx/data", "d/configs/cluster.hocon", "data/configs/cluster.hocon"),
+        ("./d:/opt/emqx/data/configs", "d/cluster.hocon", "data/configs/cluster.hocon"),
+        ("./d/a.hocon:/opt/emqx/etc/base.hocon:ro", "d/a.hocon", "etc/base.hocon"),
+        ("./d:/opt/emqx/etc", "d/base.hocon", "etc/base.hocon"),
+    ] {
+        let result = migrate(&compose(&[MAIN, volume], ""), &[(real, REAL), (other, OTHER)], "etc/emqx.conf").await;
+        assert_uses_real_settings(&result, volume);
+    }
+    let configs = "    configs: [{source: b, target: /opt/emqx/etc/base.hocon}]\nconfigs:\n  b: {file: ./d/a.hocon}";
+    let result = migrate(&compose(&[MAIN], configs), &[("d/a.hocon", REAL)], "etc/emqx.conf").await;
+    assert_uses_real_settings(&result, configs);
+}
+
+#[tokio::test]
+async fn target_of_a_mount_decides_the_precedence() {
+    let compose = compose(&[MAIN, "./a.hocon:/opt/emqx/etc/base.hocon"], "");
+    let files = [("a.hocon", OTHER), ("cluster.hocon", REAL)];
+    assert_uses_real_settings(&migrate(&compose, &files, "a.hocon etc/emqx.conf cluster.hocon").await, "named");
+    assert_uses_real_settings(&migrate(&compose, &files, "a.hocon cluster.hocon").await, "without emqx.conf");
+}
+
+#[tokio::test]
+async fn include_reads_the_mounted_file() {
+    for name in ["more.conf", "../etc/more.conf", "/opt/emqx/etc/more.conf"] {
+        let main = format!("authorization.sources = []\ninclude \"{name}\"");
+        let files = [("etc/emqx.conf", &*main), ("etc/more.conf", OTHER), ("real.conf", REAL)];
+        let mounted = compose(&[MAIN, "./real.conf:/opt/emqx/etc/more.conf"], "");
+        assert_uses_real_settings(&migrate(&mounted, &files, "etc/emqx.conf").await, name);
+        assert_closed(&migrate(&compose(&[MAIN], ""), &files, "etc/emqx.conf").await, "`include`", name);
+    }
+}
+
+#[tokio::test]
+async fn node_that_mounts_the_named_file_is_migrated() {
+    let node = |name: &str| {
+        let volumes = format!("[./{name}.conf:/opt/emqx/etc/emqx.conf, ./{name}.hocon:/opt/emqx/etc/base.hocon]");
+        format!("  {name}:\n    image: emqx\n    ports: [1883]\n    volumes: {volumes}\n")
+    };
+    let files = [("a.conf", ""), ("a.hocon", OTHER), ("b.conf", "authorization.sources = []"), ("b.hocon", REAL)];
+    let compose = format!("services:\n{}{}", node("a"), node("b"));
+    assert_uses_real_settings(&migrate(&compose, &files, "b.conf").await, &compose);
+}
+
+#[tokio::test]
+async fn settings_in_doubt_close_the_listeners() {
+    let missing = "is not on this machine";
+    let inline = "    configs: [{source: b, target: /opt/emqx/etc/base.hocon}]\nconfigs:\n  b: {content: x}";
+    for (volumes, rest, file, reason) in [
+        (&[MAIN, "./gone:/opt/emqx/etc/base.hocon"][..], "", "etc/base.hocon", missing),
+        (&[MAIN, "./gone:/opt/emqx/etc/emqx.env"], "", "unused", missing),
+        (&[MAIN, "${PWD}/d:/opt/emqx/data"], "", "unused", missing),
+        (&[MAIN, "${DATA:-./d}:/opt/emqx/data"], "", "d/configs/cluster.hocon", missing),
+        (&[MAIN], inline, "unused", missing),
+        (&[MAIN], "", "etc/base.hocon", "Compose does not mount this file"),
+        (&["${PWD}/etc/emqx.conf:/opt/emqx/etc/emqx.conf"], "", "etc/base.hocon", "Compose does not mount this file"),
+        (&["./real.conf:/opt/emqx/etc/emqx.conf"], "", "real.conf", "the command names a different file"),
+        (&[MAIN, "./a:${DIR}/base.hocon"], "", "a", "the target of a mount"),
+        (&[MAIN], "    volumes_from: [b]", "unused", "files of another container"),
+    ] {
+        let compose = compose(volumes, rest);
+        assert_closed(&migrate(&compose, &[(file, OTHER)], "etc/emqx.conf").await, reason, &compose);
+    }
+}
+
+#[tokio::test]
+async fn copy_can_stand_for_a_mounted_file() {
+    let main = format!("authorization.sources = []\n{REAL}");
+    let compose = compose(&[MAIN, "./gone:/opt/emqx/data"], "");
+    for (original, arguments) in [(&*main, "copy.conf"), ("", "copy.conf --map-path /opt/emqx/etc/emqx.conf=copy.conf")]
+    {
+        let result = migrate(&compose, &[("etc/emqx.conf", original), ("copy.conf", &main)], arguments).await;
+        assert_uses_real_settings(&result, arguments);
+    }
+}
+
+#[tokio::test]
+async fn second_file_of_compose_adds_mounts_but_replaces_nothing() {
+    let first = compose(&[MAIN, "./a:/opt/emqx/etc/acl.conf"], "");
+    let run = async |service: &str| {
+        let second = format!("services:\n  a:\n    {service}");
+        let files = [("sub/second.yaml", &*second), ("b", REAL), ("sub/b", OTHER)];
+        migrate(&first, &files, "--env sub/second.yaml etc/emqx.conf").await
+    };
+    assert_uses_real_settings(&run("volumes: [./b:/opt/emqx/etc/base.hocon]").await, "relative path");
+    for (service, reason) in [
+        ("volumes: [./b:/opt/emqx/etc/acl.conf]", "is mounted twice"),
+        ("volumes: !override [./b:/b]", "removes something"),
+        ("environment: !reset {}", "removes something"),
+        ("environment:\n      EMQX_MQTT__MAX_INFLIGHT: !reset null", "removes something"),
+    ] {
+        assert_closed(&run(service).await, reason, service);
+    }
+}
+
+#[tokio::test]
+async fn rules_come_from_the_mounted_file() {
+    let long = "    secrets: [{source: r, target: /opt/emqx/etc/acl.conf}]\nsecrets:\n  r: {file: real/acl.conf}";
+    let mount = |source: &str| compose(&[&format!("{source}:/opt/emqx/etc/acl.conf:ro")], "");
+    for (compose, flags, topic) in [
+        (mount("./real/acl.conf"), "", Some("real")),
+        (compose(&[], long), "", Some("real")),
+        (mount("./gone/acl.conf"), "--map-path /opt/emqx/etc=real", Some("real")),
+        (mount("./gone/acl.conf"), "", None),
+        (mount("${PWD}/real/acl.conf"), "", None),
+        (mount("C:\\real\\acl.conf"), "", None),
+        (compose(&[MAIN], ""), "", None),
+        // Nothing says that the directory is no copy of the container's.
+        (compose(&[], ""), "", Some("beside")),
+    ] {
+        for config in ["mqtt {}", "authorization.sources = [{type = file, path = \"/opt/emqx/etc/acl.conf\"}]"] {
+            let [real, beside] = ["real", "beside"].map(|topic| format!("{{allow, all, all, [\"{topic}\"]}}."));
+            let files = [("etc/emqx.conf", config), ("etc/acl.conf", &beside), ("real/acl.conf", &real)];
+            let (dir, migrated) = migrate(&compose, &files, &format!("etc/emqx.conf {flags}")).await;
+            let rules = std::fs::read_to_string(dir.path().join("new/acl.conf")).unwrap_or_default();
+            let allowed =
+                ["real", "beside"].into_iter().find(|topic| rules.contains(&format!("allow all publish \"{topic}\"")));
+            assert_eq!(allowed, topic, "{compose} {config}: {rules} {migrated:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn lines_without_settings_stop_nothing() {
+    for rest in [
+        "    logging: *small",
+        "  emqx-init:\n    image: curl\n    environment:\n      SHOP_EMQX_PASSWORD: x",
+        "    environment:\n      EMQX_LOADED_PLUGINS: emqx_prometheus",
+    ] {
+        let compose = format!("x-logging: &small\n  driver: local\n{}", compose(&[MAIN], rest));
+        let main = "authorization {sources = [], no_match = deny}";
+        let dir = directory(&[("etc/emqx.conf", main), ("compose.yaml", &compose.replace(": emqx\n", ": emqx:5.8\n"))]);
+        let migrated =
+            shell(dir.path(), "brokerctl migrate emqx --to new --complete --env compose.yaml etc/emqx.conf").await;
+        assert_eq!(migrated.code, 0, "{rest}: {migrated:?}");
+    }
+}
