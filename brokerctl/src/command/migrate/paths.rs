@@ -70,18 +70,37 @@ impl Paths {
         let mount =
             self.mounts.iter().rev().find_map(|(target, source)| Some((source, path.strip_prefix(target).ok()?)));
         let mount = mount.and_then(|(source, rest)| Some((source.as_ref()?, rest)));
-        let is_own_mount = mount.is_some_and(|(_, rest)| rest.as_os_str().is_empty());
-        match (self.mapped(&path), mount) {
-            (Some(file), _) if is_own_mount && !file.exists() => Origin::Missing { file, is_optional: false },
-            (Some(file), _) if mount.is_some() || self.is_main_mounted || file.exists() => Origin::Mapped(file),
-            (_, Some((source, rest))) if source.exists() => Origin::Mounted(joined(source, rest)),
-            (_, Some((source, rest))) => {
+        // A mount inside a mapped directory hides the file of that directory, as in the container.
+        let is_hidden = |mapped_rest: &Path| {
+            mount.is_some_and(|(source, rest)| source.exists() && depth(rest) < depth(mapped_rest))
+        };
+        let is_own_mount = mount.is_some_and(|(_, rest)| depth(rest) == 0);
+        if let Some((to, rest)) = self.mapping(&path).filter(|(_, rest)| !is_hidden(rest)) {
+            let (file, is_needed) = (joined(to, rest), mount.is_some() || self.is_main_mounted);
+            if file.exists() || is_needed && to.exists() && !is_own_mount {
+                return Origin::Mapped(file);
+            } else if is_needed {
+                return Origin::Missing { file, is_optional: false };
+            }
+        }
+        match mount {
+            Some((source, rest)) if source.exists() => Origin::Mounted(joined(source, rest)),
+            Some((source, rest)) => {
                 let is_literal = !source.to_string_lossy().contains(['$', '~', '\\', ':']);
                 Origin::Missing { file: joined(source, rest), is_optional: is_literal && !is_own_mount }
             }
-            (_, None) if self.is_main_mounted => Origin::Container,
-            (_, None) => Origin::Unknown,
+            None if self.is_main_mounted => Origin::Container,
+            None => Origin::Unknown,
         }
+    }
+
+    pub(super) fn is_mapped(&self, in_container: &Path) -> bool {
+        self.mapping(in_container).is_some_and(|(to, rest)| joined(to, rest).exists())
+    }
+
+    /// The closest path of the container that is mounted, if any.
+    pub(super) fn mount_point(&self, in_container: &Path) -> Option<&Path> {
+        self.mounts.keys().rfind(|target| in_container.starts_with(target)).map(PathBuf::as_path)
     }
 
     /// `None` if neither a mount nor a mapping says where the file is.
@@ -110,12 +129,14 @@ impl Paths {
     /// A relative path begins at the directory of the main file.
     pub(super) fn find(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
-        self.mapped(path).or_else(|| self.guess(path)).unwrap_or_else(|| self.dir.join(path))
+        let mapped = self.mapping(path).map(|(to, rest)| joined(to, rest));
+        mapped.or_else(|| self.guess(path)).unwrap_or_else(|| self.dir.join(path))
     }
 
-    fn mapped(&self, path: &Path) -> Option<PathBuf> {
-        let mapped = self.mappings.all.iter().filter_map(|(from, to)| Some((to, path.strip_prefix(from).ok()?)));
-        mapped.min_by_key(|(_, rest)| rest.components().count()).map(|(to, rest)| joined(to, rest))
+    /// The closest mapping's path of this machine, and the rest of `path`.
+    fn mapping<'p>(&self, path: &'p Path) -> Option<(&Path, &'p Path)> {
+        let mapped = self.mappings.all.iter().filter_map(|(from, to)| Some((&**to, path.strip_prefix(from).ok()?)));
+        mapped.min_by_key(|(_, rest)| depth(rest))
     }
 
     /// Volumes usually have the same layout as the image.
@@ -147,7 +168,11 @@ pub(super) fn path_behind(mounts: &Mounts, file: &Path) -> Option<PathBuf> {
         let source = source.as_ref()?.canonicalize().ok()?;
         Some((target, file.strip_prefix(source).ok()?))
     });
-    behind.min_by_key(|(_, rest)| rest.components().count()).map(|(target, rest)| joined(target, rest))
+    behind.min_by_key(|(_, rest)| depth(rest)).map(|(target, rest)| joined(target, rest))
+}
+
+fn depth(path: &Path) -> usize {
+    path.components().count()
 }
 
 /// `Path::join` would append a slash to a file if `rest` is empty.

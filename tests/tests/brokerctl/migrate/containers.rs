@@ -8,8 +8,8 @@ use tests::raw::Raw;
 
 use super::{directory, has_open_listeners, lost_settings, may_publish, one_listener, shell, start, written_config};
 
-const MIGRATE: &str =
-    "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml";
+const MIGRATE: &str = "brokerctl -o json migrate emqx --to new --complete --emqx-version 5 emqx.conf --env compose.yaml \
+     --map-path /opt/emqx/etc=.";
 const LOGINS: &str =
     "authentication = [{mechanism = jwt, algorithm = hmac-based, secret = hunter2-hunter2-hunter2-hunter2-hunter2}]";
 

@@ -11,7 +11,7 @@ const REAL: &str = "mqtt.max_inflight = 11";
 const OTHER: &str = "mqtt.max_inflight = 12";
 
 fn compose(volumes: &[&str], rest: &str) -> String {
-    format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    volumes: {volumes:?}\n{rest}")
+    format!("services:\n  a:\n    image: emqx\n    ports: ['1883:1883']\n    volumes: {volumes:?}\n{rest}")
 }
 
 async fn migrate(compose: &str, files: &[(&str, &str)], arguments: &str) -> (TempDir, CtlOutput) {
@@ -80,6 +80,50 @@ async fn node_that_mounts_the_named_file_is_migrated() {
 }
 
 #[tokio::test]
+async fn services_may_have_their_own_data_with_equal_settings() {
+    let node = |name: &str| {
+        format!("  {name}:\n    image: emqx\n    ports: [1883]\n    volumes: [{MAIN}, ./{name}:/opt/emqx/data]\n")
+    };
+    let compose = format!("services:\n{}{}", node("a"), node("b"));
+    let files = |second| [("a/configs/cluster.hocon", REAL), ("b/configs/cluster.hocon", second)];
+    assert_uses_real_settings(&migrate(&compose, &files(REAL), "etc/emqx.conf").await, "equal");
+    assert_closed(&migrate(&compose, &files(OTHER), "etc/emqx.conf").await, "different files", "different");
+}
+
+#[tokio::test]
+async fn mapping_confirms_the_files_of_a_script_unless_it_is_mistyped() {
+    let compose = compose(&[MAIN], "    entrypoint: /start.sh");
+    let files = [("etc/base.hocon", REAL)];
+    let copied = "etc/emqx.conf --map-path /opt/emqx/etc=etc";
+    assert_uses_real_settings(&migrate(&compose, &files, copied).await, copied);
+    let stale = [("etc/base.hocon", REAL), ("copy/emqx.conf", OTHER)];
+    let unmounted = compose.replace(MAIN, "./t:/t");
+    for arguments in ["etc/emqx.conf --map-path /opt/emqx/etc=copy", "etc/base.hocon"] {
+        assert_closed(&migrate(&unmounted, &stale, arguments).await, "may change its files", arguments);
+    }
+    let mistyped = format!("{copied} --map-path /opt/emqx/data=gone");
+    assert_closed(&migrate(&compose, &files, &mistyped).await, "is not on this machine", &mistyped);
+}
+
+#[tokio::test]
+async fn settings_that_a_pod_mounts_must_be_named() {
+    let pod = "image: emqx\nvolumeMounts:\n- name: a\n  mountPath: /opt/emqx/etc/base.hocon";
+    let files = [("base.hocon", REAL)];
+    assert_closed(&migrate(pod, &files, "etc/emqx.conf").await, "base.hocon is mounted", "unnamed");
+    assert_uses_real_settings(&migrate(pod, &files, "etc/emqx.conf base.hocon").await, "named");
+}
+
+#[tokio::test]
+async fn default_tls_listener_moves_with_a_mounted_certificate() {
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let files = [("certs/cert.pem", &*own.cert.pem()), ("certs/key.pem", &*own.signing_key.serialize_pem())];
+    for (volumes, has_tls) in [(&[MAIN, "./certs:/opt/emqx/etc/certs"][..], true), (&[MAIN], false)] {
+        let (dir, migrated) = migrate(&compose(volumes, ""), &files, "etc/emqx.conf").await;
+        assert_eq!(written_config(dir.path()).contains("\nbind = \"0.0.0.0:8883\""), has_tls, "{migrated:?}");
+    }
+}
+
+#[tokio::test]
 async fn settings_in_doubt_close_the_listeners() {
     let missing = "is not on this machine";
     let inline = "    configs: [{source: b, target: /opt/emqx/etc/base.hocon}]\nconfigs:\n  b: {content: x}";
@@ -93,6 +137,10 @@ async fn settings_in_doubt_close_the_listeners() {
         (&["${PWD}/etc/emqx.conf:/opt/emqx/etc/emqx.conf"], "", "etc/base.hocon", "Compose does not mount this file"),
         (&["./real.conf:/opt/emqx/etc/emqx.conf"], "", "real.conf", "the command names a different file"),
         (&[MAIN, "./a:${DIR}/base.hocon"], "", "a", "the target of a mount"),
+        (&[], "", "unused", "EMQX may not read it"),
+        (&["./etc/emqx.conf:/etc/emqx/emqx.conf"], "", "unused", "EMQX may not read it"),
+        (&[MAIN], "    command: sh -c 'cp /a etc/acl.conf && emqx foreground'", "unused", "may change its files"),
+        (&[MAIN], "    entrypoint: [/start.sh]", "unused", "may change its files"),
         (&[MAIN], "    volumes_from: [b]", "unused", "files of another container"),
     ] {
         let compose = compose(volumes, rest);
@@ -144,6 +192,7 @@ async fn rules_come_from_the_mounted_file() {
         (compose(&[MAIN], ""), "", None),
         // Nothing says that the directory is no copy of the container's.
         (compose(&[], ""), "", Some("beside")),
+        (compose(&["./real/acl.conf:/opt/emqx/etc/acl.conf"], ""), "--map-path /opt/emqx/etc=etc", Some("real")),
     ] {
         for config in ["mqtt {}", "authorization.sources = [{type = file, path = \"/opt/emqx/etc/acl.conf\"}]"] {
             let [real, beside] = ["real", "beside"].map(|topic| format!("{{allow, all, all, [\"{topic}\"]}}."));
@@ -161,6 +210,8 @@ async fn rules_come_from_the_mounted_file() {
 async fn lines_without_settings_stop_nothing() {
     for rest in [
         "    logging: *small",
+        "    command: [emqx, foreground]",
+        "  emqx-init:\n    image: curl\n    command: echo $${EMQX_NAME}\n    environment:\n      EMQX_SECRET: x",
         "  emqx-init:\n    image: curl\n    environment:\n      SHOP_EMQX_PASSWORD: x",
         "    environment:\n      EMQX_LOADED_PLUGINS: emqx_prometheus",
     ] {

@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::super::paths::Mounts;
 use super::super::report::{Location, Remark};
 use super::deployment::{broker_services, is_emqx, with_defaults, yaml_entry};
-use super::mounts::{Declared, Definitions, ServiceMounts};
+use super::main_file::Supplier;
+use super::mounts::{self, Declared, Definitions, Section, ServiceMounts};
 use super::published_ports::{ALL, Ports, parse_address, publish, published_by_both};
 
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
@@ -24,22 +25,26 @@ pub(super) struct Container {
     /// `None` without a Compose service for EMQX, or if it uses the network of the host.
     pub(super) ports: Option<Ports>,
     pub(super) mounts: Mounts,
+    pub(super) supplier: Supplier,
     /// Why settings may be missing.
     gaps: Vec<Remark>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct ComposeFile {
     services: BTreeMap<String, Option<Service>>,
     networks: Option<BTreeMap<String, Value>>,
-    configs: Option<Definitions>,
-    secrets: Option<Definitions>,
+    volumes: Option<Section>,
+    configs: Option<Section>,
+    secrets: Option<Section>,
 }
 
 #[derive(Deserialize)]
 struct Service {
     image: Option<String>,
     build: Option<IgnoredAny>,
+    entrypoint: Option<Value>,
+    command: Option<Value>,
     network_mode: Option<String>,
     /// A list of names, or a mapping with them as keys.
     networks: Option<Value>,
@@ -61,11 +66,12 @@ pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, 
     let (mut known, mut mounts) = (BTreeSet::new(), ServiceMounts::default());
     for (file, text) in files {
         let Some(mut compose) = parse(file, text)? else { continue };
-        mounts.add_file(file, compose.configs.take().unwrap_or_default(), compose.secrets.take().unwrap_or_default());
+        mounts.add_file(file, compose.take_definitions());
         container.gaps.extend(unread_override(file, files));
         for (name, service) in compose.brokers(text, &known) {
             known.insert(name.to_owned());
             mounts.add_service(name, service.files(), file);
+            container.supplier = container.supplier.max(service.supplier());
             let is_node = has_cluster && !service.has_profile();
             let name = if is_node { "" } else { name };
             // A file that only overrides variables says nothing about the network.
@@ -81,6 +87,7 @@ pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, 
     }
     let (mounts, gaps) = mounts.finish(main, ports.keys().all(String::is_empty) && has_cluster);
     container.mounts = mounts;
+    container.mounts.extend(files.iter().flat_map(|(_, text)| mounts::of_pod(text)));
     container.gaps.extend(gaps);
     container.ports = ports.into_values().reduce(published_by_both);
     Ok(container)
@@ -132,13 +139,31 @@ fn parse_services(text: &str) -> Result<ComposeFile, usize> {
         let services: BTreeMap<String, Option<Service>> = serde_saphyr::from_str(text).unwrap_or_default();
         let has_broker = services.values().flatten().any(|service| service.has_emqx_image() && service.ports.is_some());
         let line = error.location().map_or(1, |location| location.line() as usize);
-        if has_broker { Ok(ComposeFile { services, networks: None, configs: None, secrets: None }) } else { Err(line) }
+        if has_broker { Ok(ComposeFile { services, ..ComposeFile::default() }) } else { Err(line) }
     })
 }
 
 impl Service {
     fn has_emqx_image(&self) -> bool {
         self.image.as_deref().is_some_and(is_emqx)
+    }
+
+    fn supplier(&self) -> Supplier {
+        let words = |value: &Value| match value {
+            Value::Array(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
+            other => other.as_str().unwrap_or_default().to_owned(),
+        };
+        let start = [&self.entrypoint, &self.command].into_iter().flatten().map(words).collect::<Vec<_>>().join(" ");
+        let is_usual =
+            |word| matches!(word, "emqx" | "/opt/emqx/bin/emqx" | "foreground" | "/usr/bin/docker-entrypoint.sh");
+        let is_official =
+            |image: &str| is_emqx(image) && matches!(image.rsplit('/').nth(1), None | Some("emqx" | "library"));
+        match &self.image {
+            _ if !start.split_whitespace().all(is_usual) => Supplier::Script,
+            None if self.build.is_none() => Supplier::Unknown,
+            Some(image) if self.build.is_none() && is_official(image) => Supplier::OfficialImage,
+            _ => Supplier::OwnImage,
+        }
     }
 
     fn files(&self) -> Declared<'_> {
@@ -153,6 +178,12 @@ impl Service {
 }
 
 impl ComposeFile {
+    fn take_definitions(&mut self) -> Definitions {
+        let [volumes, configs, secrets] =
+            [&mut self.volumes, &mut self.configs, &mut self.secrets].map(|section| section.take().unwrap_or_default());
+        Definitions { volumes, configs, secrets }
+    }
+
     /// The services with EMQX's image or settings, and those that are `known` from earlier files. Without any, the service with
     /// its name, or else all, because one of them must be EMQX.
     fn brokers(&self, text: &str, known: &BTreeSet<String>) -> Vec<(&str, &Service)> {

@@ -120,7 +120,10 @@ pub(super) fn without_other_services(text: &str) -> String {
             (false, true) => has_hidden_variables(own) || own.iter().any(|line| yaml_entry(line.trim()).0 == "build"),
             _ => has_hidden_variables(own),
         };
-        if is_other_program(own) && !may_be_broker {
+        // A helper may have a name such as `emqx-init`.
+        let name = yaml_entry(own.first().map_or("", |line| line.trim())).0;
+        let has_broker_name = name == "emqx" || name.contains("emqx") && !is_broker_known;
+        if is_other_program(own) && !may_be_broker && !has_broker_name {
             lines[service].fill("");
         }
     }
@@ -189,8 +192,8 @@ fn mounts_emqx_config(line: &str) -> bool {
 fn is_other_program(service: &[&str]) -> bool {
     let entries = || service.iter().map(|line| yaml_entry(line.trim()));
     let has_program = entries().any(|(key, _)| matches!(key, "image" | "build"));
-    let is_program = |at: usize, key: &str| at == 0 || matches!(key, "image" | "build" | "context" | "dockerfile");
-    let names_emqx = entries().enumerate().any(|(at, (key, _))| is_program(at, key) && service[at].contains("emqx"));
+    let is_program = |key: &str| matches!(key, "image" | "build" | "context" | "dockerfile");
+    let names_emqx = entries().any(|(key, value)| is_program(key) && value.contains("emqx"));
     has_program && !names_emqx && !configures_emqx(service)
 }
 

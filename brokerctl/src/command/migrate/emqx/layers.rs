@@ -143,9 +143,10 @@ impl<'a> Layers<'a> {
 }
 
 pub(super) fn missing_mount(file: &Path, in_container: &Path) -> String {
+    let why = "may contain restrictions, but it is not on this machine. Name a copy with --map-path";
+    if file == in_container {
+        return format!("{} is mounted and {why}", file.display());
+    }
     let (file, in_container) = (file.display(), in_container.display());
-    format!(
-        "Compose mounts {file} as {in_container}, which may contain restrictions, but it is not on this machine. Give the \
-         output of `docker compose config` in --env, or name a copy with --map-path"
-    )
+    format!("{file} is mounted as {in_container} and {why}, or give the output of `docker compose config` in --env")
 }

@@ -13,7 +13,7 @@ use super::listener_list::{DEFAULT_LISTENERS, is_enabled, named};
 use super::node::Node;
 use super::proxies::AddressUse;
 use super::scopes::Scopes;
-use super::sources::resolve;
+use super::sources::{in_container, resolve};
 use super::values::{boolean, number, rate};
 use super::{common_names, leftovers};
 
@@ -24,6 +24,7 @@ const RATE_LIMIT_KEYS: [(&str, &str, u64); 3] = [
     ("bytes_rate", "bytes_rate", 1 << 40),
 ];
 
+const DEFAULT_CERTIFICATE: &str = "etc/certs/cert.pem";
 const CRL_CHECK: &str = "ssl_options.enable_crl_check";
 const ONLY_IPV6: &str = "tcp_options.ipv6_v6only";
 
@@ -55,7 +56,7 @@ impl Reader<'_> {
             }
         }
         for (kind, port) in implicit {
-            if matches!(kind, "ssl" | "wss") {
+            if matches!(kind, "ssl" | "wss") && !self.has_own_default_certificate() {
                 let why = format!("EMQX also opens port {port}, with a certificate for tests. brokerd does not");
                 report.note(&self.config.place, why);
             } else {
@@ -72,6 +73,13 @@ impl Reader<'_> {
             }
         }
         all
+    }
+
+    /// Whether Compose replaces the certificate for tests. A copy of the whole directory `etc` may still have that one.
+    fn has_own_default_certificate(&self) -> bool {
+        let (paths, certificate) = (self.context.paths, in_container(DEFAULT_CERTIFICATE));
+        paths.mount_point(&certificate).is_some_and(|target| target.starts_with(in_container("etc/certs")))
+            && resolve(DEFAULT_CERTIFICATE, paths).exists()
     }
 
     fn listener(
@@ -172,7 +180,7 @@ impl Reader<'_> {
             let path = resolve(node.read(&key, Some).unwrap_or(default), self.context.paths);
             Some(FileRef { path, place: node.place_of(&key).clone() })
         };
-        listener.certificate = file("certfile", "etc/certs/cert.pem");
+        listener.certificate = file("certfile", DEFAULT_CERTIFICATE);
         listener.key = file("keyfile", "etc/certs/key.pem");
         listener.ca = file("cacertfile", "etc/certs/cacert.pem");
         if node.read_one_of("ssl_options.verify", &["verify_none", "verify_peer"]) == Some("verify_peer") {
@@ -192,6 +200,10 @@ impl Reader<'_> {
             node.ignore("ssl_options.versions");
         }
         listener.check_tls(report);
+        if self.context.is_in_container && listener.certificate.as_ref().is_some_and(|it| !it.path.exists()) {
+            let remedy = "copy the certificates from the container, and name their directory with --map-path";
+            report.note(node.place_of("ssl_options.certfile"), remedy);
+        }
     }
 }
 

@@ -31,6 +31,7 @@ mod layers;
 mod leftovers;
 mod listener_list;
 mod listeners;
+mod main_file;
 mod mounts;
 mod mqtt;
 mod name_patterns;
@@ -143,14 +144,15 @@ impl Emqx {
         // `Sources` reports a file that cannot be read.
         let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
         let compose = compose::read(&env_texts, &main);
-        let mounts = compose.as_ref().map(|it| it.mounts.clone()).unwrap_or_default();
+        let (mounts, supplier) = compose.as_ref().map(|it| (it.mounts.clone(), it.supplier)).unwrap_or_default();
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts, &main);
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let stated = context::stated_releases(self.emqx_version, archive)?;
         // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.
         let version = stated.and_then(Releases::version);
         let (env_files, is_complete) = (&self.env, self.complete);
-        let sources = Sources { files: &files, archive, env_files, version, is_complete, paths: &paths, top: &top };
+        let sources =
+            Sources { files: &files, archive, env_files, version, is_complete, supplier, paths: &paths, top: &top };
         let LoadedConfig { mut config, files, mut gaps, has_base_file } = sources.load(&mut report)?;
         if archive.is_none() && !config.children().iter().any(|(name, _)| leftovers::is_top_level_key(name)) {
             let why = "is not a configuration of EMQX: it has none of its sections";

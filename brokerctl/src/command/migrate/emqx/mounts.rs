@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
 use serde_json::Value;
 
+use super::super::lines::read_text;
 use super::super::paths::{Mounts, normalized, path_behind};
 use super::super::report::{Location, Remark};
+use super::deployment::yaml_entry;
 
 /// The directory of EMQX in its image.
 pub(super) const EMQX_DIR: &str = "/opt/emqx";
@@ -21,36 +22,38 @@ pub(super) struct Declared<'a> {
     pub(super) secrets: &'a [Value],
 }
 
-/// An entry of the sections `configs` and `secrets`.
-#[derive(Deserialize)]
-pub(super) struct Definition {
-    file: Option<String>,
+/// The sections of a Compose file that name the sources of mounts.
+#[derive(Default)]
+pub(super) struct Definitions {
+    pub(super) volumes: Section,
+    pub(super) configs: Section,
+    pub(super) secrets: Section,
 }
 
-pub(super) type Definitions = BTreeMap<String, Option<Definition>>;
+pub(super) type Section = BTreeMap<String, Value>;
 
 /// The mounts of each service that may be EMQX.
 #[derive(Default)]
 pub(super) struct ServiceMounts {
     /// Relative paths of all files begin at the directory of the first.
     first: Option<PathBuf>,
-    configs: Definitions,
-    secrets: Definitions,
+    definitions: Definitions,
     services: BTreeMap<String, Mounts>,
     gaps: Vec<Remark>,
 }
 
 impl ServiceMounts {
-    pub(super) fn add_file(&mut self, file: &Path, configs: Definitions, secrets: Definitions) {
+    pub(super) fn add_file(&mut self, file: &Path, definitions: Definitions) {
         self.first.get_or_insert_with(|| file.to_owned());
-        self.configs.extend(configs);
-        self.secrets.extend(secrets);
+        self.definitions.volumes.extend(definitions.volumes);
+        self.definitions.configs.extend(definitions.configs);
+        self.definitions.secrets.extend(definitions.secrets);
     }
 
     pub(super) fn add_service(&mut self, name: &str, declared: Declared<'_>, file: &Path) {
-        let mut all: Vec<_> = declared.volumes.iter().map(volume).collect();
-        all.extend(declared.configs.iter().map(|it| granted_file(it, "/", &self.configs)));
-        all.extend(declared.secrets.iter().map(|it| granted_file(it, "/run/secrets", &self.secrets)));
+        let mut all: Vec<_> = declared.volumes.iter().map(|it| volume(it, &self.definitions.volumes)).collect();
+        all.extend(declared.configs.iter().map(|it| granted_file(it, "/", &self.definitions.configs)));
+        all.extend(declared.secrets.iter().map(|it| granted_file(it, "/run/secrets", &self.definitions.secrets)));
         let project = self.first.as_deref().unwrap_or(file).with_file_name("");
         let mounts = self.services.entry(name.to_owned()).or_default();
         for (target, source) in all {
@@ -76,17 +79,32 @@ impl ServiceMounts {
         }
         let mut all = Mounts::new();
         for (target, source) in self.services.into_values().flatten() {
-            let has_settings = ["etc", "data"].iter().any(|dir| target.starts_with(Path::new(EMQX_DIR).join(dir)));
             let known = all.entry(target.clone()).or_default();
-            if known.is_none() {
-                *known = source;
-            } else if source.is_some() && *known != source && has_settings && !is_cluster {
+            let Some(source) = source else { continue };
+            if differ(&target, known.get_or_insert_with(|| source.clone()), &source) && !is_cluster {
                 let why = format!("the services mount different files as {}: keep one service", target.display());
                 self.gaps.extend(self.first.as_deref().map(|file| remark(file, why)));
             }
         }
         (all, self.gaps)
     }
+}
+
+/// Each node has its own data directory, so only the settings in it count.
+fn differ(target: &Path, one: &Path, other: &Path) -> bool {
+    let Ok(inner) = target.strip_prefix(EMQX_DIR) else { return false };
+    let saved = ["data/configs/cluster.hocon", "data/authz/acl.conf"];
+    let read = |source: &Path, rest: &Path| read_text(&source.join(rest).components().collect::<PathBuf>()).ok();
+    let mut inside = saved.iter().filter_map(|file| Path::new(file).strip_prefix(inner).ok());
+    one != other && (inner.starts_with("etc") || inside.any(|rest| read(one, rest) != read(other, rest)))
+}
+
+/// The files with settings that a manifest of Kubernetes or the values of Helm mount. Their content is not known.
+pub(super) fn of_pod(text: &str) -> Mounts {
+    let entries = files::lines(text).map(|(_, line)| yaml_entry(line));
+    let targets = entries.filter(|(key, _)| *key == "mountPath").map(|(_, path)| path.trim_matches(['"', '\'']));
+    let settings = targets.map(PathBuf::from).filter(|target| target.extension().is_some_and(|it| it == "hocon"));
+    settings.map(|target| (target.clone(), Some(target))).collect()
 }
 
 fn remark(file: &Path, why: String) -> Remark {
@@ -97,9 +115,9 @@ fn is_log(target: &Path) -> bool {
     target.starts_with(Path::new(EMQX_DIR).join("log"))
 }
 
-/// The target and the source of an element of `volumes`. A named volume has no source. A variable stays in the source,
+/// The target and the source of an element of `volumes`. A named volume has no source, unless it is bound to a directory. A variable stays in the source,
 /// because its default may not apply.
-fn volume(volume: &Value) -> (String, Option<String>) {
+fn volume(volume: &Value, named: &Section) -> (String, Option<String>) {
     let (source, target) = match volume.as_str() {
         Some(short) => {
             // A variable and a path of Windows have colons too.
@@ -113,20 +131,23 @@ fn volume(volume: &Value) -> (String, Option<String>) {
         Some(kind) => kind == "bind",
         None => source.starts_with(['.', '~']) || source.contains(['/', '\\', '$']),
     };
-    (target.to_owned(), is_path.then(|| source.to_owned()))
+    let options = named.get(source).map_or(&Value::Null, |definition| &definition["driver_opts"]);
+    let device = options["device"].as_str().filter(|_| options["o"].as_str().is_some_and(|it| it.contains("bind")));
+    (target.to_owned(), if is_path { Some(source) } else { device }.map(str::to_owned))
 }
 
 /// The same for an element of `configs` or `secrets`. Without a file, the target stands for the content.
-fn granted_file(grant: &Value, dir: &str, definitions: &Definitions) -> (String, Option<String>) {
+fn granted_file(grant: &Value, dir: &str, definitions: &Section) -> (String, Option<String>) {
     let name = grant.as_str().or(grant["source"].as_str()).unwrap_or_default();
     let target = Path::new(dir).join(grant["target"].as_str().unwrap_or(name)).display().to_string();
-    let file = definitions.get(name).and_then(|definition| definition.as_ref()?.file.clone());
+    let file = definitions.get(name).and_then(|definition| definition["file"].as_str()).map(str::to_owned);
     (target.clone(), Some(file.unwrap_or(target)))
 }
 
 #[test]
 fn volumes_are_read_in_each_form_of_compose() {
     use serde_json::json;
+    let named = Section::from([("bound".to_owned(), json!({"driver_opts": {"o": "bind", "device": "/d"}}))]);
     for (element, source) in [
         (json!("./a:/b:ro,z"), Some("./a")),
         (json!("..:/b"), Some("..")),
@@ -136,8 +157,9 @@ fn volumes_are_read_in_each_form_of_compose() {
         (json!({"type": "bind", "source": "a", "target": "/b"}), Some("a")),
         (json!({"type": "volume", "source": "a.1", "target": "/b"}), None),
         (json!("a.1:/b"), None),
+        (json!("bound:/b"), Some("/d")),
         (json!("/b"), None),
     ] {
-        assert_eq!(volume(&element), ("/b".to_owned(), source.map(str::to_owned)), "{element}");
+        assert_eq!(volume(&element, &named), ("/b".to_owned(), source.map(str::to_owned)), "{element}");
     }
 }

@@ -10,6 +10,7 @@ use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_se
 use super::environment::Environment;
 use super::hocon::Document;
 use super::layers::{Layer, Layers, missing_mount};
+use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
@@ -38,7 +39,7 @@ fn below_etc(path: &str) -> Option<&str> {
     ["${EMQX_ETC_DIR}/", "$EMQX_ETC_DIR/", "etc/"].iter().find_map(|start| path.strip_prefix(start))
 }
 
-fn in_container(path: &str) -> PathBuf {
+pub(super) fn in_container(path: &str) -> PathBuf {
     let root = Path::new(EMQX_DIR);
     below_etc(path).map_or_else(|| root.join(path), |inner| root.join("etc").join(inner))
 }
@@ -57,6 +58,7 @@ pub(super) struct Sources<'a> {
     pub(super) version: Option<Version>,
     /// `--complete`
     pub(super) is_complete: bool,
+    pub(super) supplier: Supplier,
     pub(super) paths: &'a Paths,
     pub(super) top: &'a Location,
 }
@@ -82,6 +84,8 @@ impl Sources<'_> {
         layers.discover(Layer::Main, &etc, None, report);
         layers.discover(Layer::Base, &etc, Some(&self.paths.find("")), report);
         let configs = self.discover_saved(&mut layers, &environment, report);
+        let mains: Vec<_> = layers.files_of(&[Layer::Main]).collect();
+        gaps.extend(main_file::doubt(&mains, self.supplier, self.paths, self.top));
         gaps.extend(layers.finish(report));
         let mut loaded = self.merge(&layers, &environment, &configs, report)?;
         loaded.gaps.extend(gaps);
