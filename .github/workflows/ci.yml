@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install their servers from Debian 12, and some of them make network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 6g
     timeout-minutes: 90
     steps:
@@ -49,7 +49,7 @@ jobs:
             run: tests/run failover
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --shm-size 6g
     timeout-minutes: 60
     env:

@@ -28,7 +28,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install their servers from Debian 12, and some of them make network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     # A part has 30 minutes, and the rest is for its build from nothing.
     timeout-minutes: 60

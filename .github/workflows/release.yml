@@ -17,7 +17,7 @@ jobs:
     runs-on: ${{ matrix.machine }}
     # The package then fits Debian 12 and later. The test starts systemd and containers.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     timeout-minutes: 120
     steps:

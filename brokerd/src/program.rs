@@ -23,7 +23,6 @@ use crate::cli::Cli;
 const SERVING: &str = "serving clients";
 const NOT_RELOADED: &str = "serving clients, but the last reload failed in part: see the log";
 
-#[must_use]
 pub fn run() -> ExitCode {
     let (cli, archive) = Cli::with_archive();
     // Only this user may read files that the node creates, even in a directory open to others.

@@ -6,7 +6,7 @@ runs:
   steps:
     - uses: actions/setup-node@v4
       with:
-        node-version: 20
+        node-version: 26
     # For nextest, cargo-deny, Helm and Kubernetes. A check that lacks its program fails, because GitHub sets CI=true.
     - uses: mamba-org/setup-micromamba@v2
       with:

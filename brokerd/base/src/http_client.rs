@@ -129,7 +129,6 @@ pub async fn fetch_json(question: HttpRequest<'_>) -> Result<Value, HttpError> {
 
 /// Sends the request, and returns the response, whatever its status.
 // Without the box, each crate that awaits this would compile hyper's client again.
-#[must_use]
 #[inline(never)]
 pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<StatusAndBody, String>> + Send + '_>> {
     Box::pin(async { fetch(question).await.map(|response| (response.status(), response.into_body())) })
@@ -137,7 +136,6 @@ pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Sta
 
 /// Like [`send`], but the response has its headers.
 #[doc(hidden)]
-#[must_use]
 #[inline(never)]
 pub fn fetch(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send + '_>> {
     Box::pin(send_request(question))

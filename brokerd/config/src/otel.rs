@@ -138,7 +138,7 @@ fn collector(r: &mut Reader, sources: &Sources, keys: &ExporterKeys, (kind, path
             }
         }
     }
-    let timeout = variable("TIMEOUT").and_then(|(_, millis)| millis.parse().ok()).map_or(10_000, |it: u64| it);
+    let timeout = variable("TIMEOUT").and_then(|(_, millis)| millis.parse().ok()).unwrap_or(10_000);
     Some(Collector {
         base,
         path,

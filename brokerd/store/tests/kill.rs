@@ -90,7 +90,7 @@ async fn writer() {
     let acks = std::fs::File::options().create(true).append(true).open(format!("{directory}/acks")).unwrap();
     let acks = Arc::new(Mutex::new(acks));
     println!("\nwriting");
-    for batch in begin.. {
+    for batch in begin..u64::MAX {
         let acks = acks.clone();
         let done = move |result: Result<store::Outcome, _>| {
             assert_eq!(result.unwrap(), store::Outcome::default());
@@ -141,7 +141,7 @@ fn run_and_kill_writer(directory: &Path, begin: u64, random: &mut Random) {
 /// The highest acknowledged batch. All lower ones were acknowledged too.
 fn last_acked_batch(directory: &Path) -> u64 {
     let bytes = std::fs::read(directory.join("acks")).unwrap_or_default();
-    let batches = bytes.chunks_exact(8).map(|chunk| u64::from_be_bytes(chunk.try_into().unwrap()));
+    let batches = bytes.as_chunks().0.iter().map(|chunk| u64::from_be_bytes(*chunk));
     batches.max().unwrap_or(0)
 }
 

@@ -110,7 +110,7 @@ pub(crate) fn client(
     let mut roots = RootCertStore::empty();
     let pem = rustls::pki_types::CertificateDer::from_pem_file(directory.join(format!("{name}.pem"))).unwrap();
     roots.add(pem).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions).unwrap();
     Arc::new(builder.with_root_certificates(roots).with_no_client_auth())
 }

@@ -111,7 +111,7 @@ pub(crate) fn with_certificate(
     roots.add(rustls::pki_types::CertificateDer::from_pem_file(pem("server.pem".into())).unwrap()).unwrap();
     let own = rustls::pki_types::CertificateDer::from_pem_file(pem(format!("{name}.pem"))).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::from_pem_file(pem(format!("{name}.key"))).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions).unwrap();
     Arc::new(builder.with_root_certificates(roots).with_client_auth_cert(vec![own], key).unwrap())
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use platform::simulation::{Change, Range, Tables, Visit};
 
 use crate::clock::{self, Millis};
@@ -21,7 +21,7 @@ type TableRows = BTreeMap<Box<[u8]>, Box<[u8]>>;
 #[derive(Debug)]
 pub(crate) struct Disk {
     directory: PathBuf,
-    volumes: BTreeMap<u64, Arc<RwLock<Volume>>>,
+    volumes: BTreeMap<u64, Arc<RecursiveRwLock<Volume>>>,
     last_number: u64,
     syncs: Arc<Mutex<SyncTiming>>,
 }
@@ -64,7 +64,7 @@ struct Commit {
 
 #[derive(Debug)]
 struct OpenTables {
-    volume: Arc<RwLock<Volume>>,
+    volume: Arc<RecursiveRwLock<Volume>>,
     syncs: Arc<Mutex<SyncTiming>>,
 }
 
@@ -190,17 +190,17 @@ impl Tables for OpenTables {
     }
 
     fn get(&self, table: usize, key: &[u8]) -> Option<Vec<u8>> {
-        Some(self.volume.read_recursive().tables.get(table)?.get(key)?.to_vec())
+        Some(self.volume.read().tables.get(table)?.get(key)?.to_vec())
     }
 
     fn scan(&self, table: usize, range: Range<'_>, visit: Visit<'_>) {
-        if let Some(rows) = self.volume.read_recursive().tables.get(table) {
+        if let Some(rows) = self.volume.read().tables.get(table) {
             let _ = rows.range::<[u8], _>(range).try_for_each(|(key, value)| visit(key, value));
         }
     }
 
     fn last_key(&self, table: usize) -> Option<Vec<u8>> {
-        Some(self.volume.read_recursive().tables.get(table)?.last_key_value()?.0.to_vec())
+        Some(self.volume.read().tables.get(table)?.last_key_value()?.0.to_vec())
     }
 }
 

@@ -37,7 +37,7 @@ impl Kubernetes {
         std::fs::write(directory.path().join("ca.crt"), made.cert.pem()).expect("a file");
         std::fs::write(directory.path().join("token"), format!("{TOKEN}\n")).expect("a file");
         let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(files::tls::provider()))
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_no_client_auth()

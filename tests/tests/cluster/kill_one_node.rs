@@ -134,8 +134,8 @@ async fn surviving_nodes_get_all_acknowledged_messages() {
     cluster.wait_until_all_up().await;
     let mut back = Raw::connect(cluster.nodes[victim].mqtt(), &Connect::v311("back")).await;
     back.subscribe("back/#", 1).await;
-    for node in 0..3 {
-        let mut publisher = Raw::connect(cluster.nodes[node].mqtt(), &Connect::v311("again")).await;
+    for (node, member) in cluster.nodes.iter().enumerate() {
+        let mut publisher = Raw::connect(member.mqtt(), &Connect::v311("again")).await;
         publisher.publish(&format!("back/{node}"), b"again", 1).await;
         assert_eq!(back.receive().await.topic, format!("back/{node}"));
     }

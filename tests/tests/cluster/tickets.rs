@@ -44,7 +44,7 @@ fn client(files: &Path, version: &'static SupportedProtocolVersion, has_certific
     let certificate = |name: &str| CertificateDer::from_pem_file(files.join(name)).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate("server.pem")).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
     let builder = builder.with_root_certificates(roots);
     Arc::new(if has_certificate {

@@ -136,8 +136,8 @@ async fn history_keeps_last_seconds_of_killed_node() {
     let copy = cluster.nodes[0].data_dir().join("history/others/0/10s");
     eventually(MAX_WAIT, "the other node has a row with the client", async || {
         let rows = std::fs::read(&copy).map_err(|error| error.to_string())?;
-        let has_client = |row: &[u8]| row[8..12] == 1_f32.to_le_bytes();
-        rows.get(32..).unwrap_or_default().chunks_exact(136).any(has_client).then_some(()).ok_or_else(String::new)
+        let has_client = |row: &[u8; 136]| row[8..12] == 1_f32.to_le_bytes();
+        rows.get(32..).unwrap_or_default().as_chunks().0.iter().any(has_client).then_some(()).ok_or_else(String::new)
     })
     .await;
     cluster.nodes[1].kill9();

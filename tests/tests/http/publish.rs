@@ -58,7 +58,7 @@ async fn acknowledged_publish_survives_restart() {
     let mut client = Raw::connect(node.mqtt(), &away).await;
     let mut numbers: Vec<u32> = Vec::new();
     for _ in 0..20 {
-        numbers.push(String::from_utf8(client.receive().await.payload.clone()).unwrap().parse().unwrap());
+        numbers.push(String::from_utf8(client.receive().await.payload).unwrap().parse().unwrap());
     }
     numbers.sort_unstable();
     assert_eq!(numbers, (0..20).collect::<Vec<_>>());

@@ -47,7 +47,7 @@ impl CacheFile {
                 let _ = std::fs::copy(&old_path, &path); // without it, passwords are checked again
             }
             let bytes = std::fs::read(&path).unwrap_or_default();
-            let tags = bytes.chunks_exact(size_of::<CacheTag>()).filter_map(|tag| tag.try_into().ok()).collect();
+            let tags = bytes.as_chunks().0.to_vec();
             return Some((Self { path, key_name, key, capacity, is_in_keyring: true.into() }, tags));
         }
         let _ = std::fs::remove_file(&path); // unreadable without its key

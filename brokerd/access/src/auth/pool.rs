@@ -32,7 +32,7 @@ impl PermitPool {
             return Ok(permit);
         }
         let is_room = |waiting| (waiting < self.max_waiting).then_some(waiting + 1);
-        self.waiting.fetch_update(Ordering::AcqRel, Ordering::Acquire, is_room).map_err(|_| Denied::Busy)?;
+        self.waiting.try_update(Ordering::AcqRel, Ordering::Acquire, is_room).map_err(|_| Denied::Busy)?;
         let _place = WaitGuard(&self.waiting);
         self.permits.clone().acquire_owned().await.map_err(|_| Denied::Busy)
     }

@@ -487,7 +487,7 @@ async fn partial_identity_sync_is_kept() {
         ) -> Boxed<'a, Result<bytes::Bytes, String>> {
             Box::pin(async move {
                 let is_open =
-                    self.1.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok();
+                    self.1.try_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok();
                 if is_open { Ok(self.0.answer(question).await) } else { Err("broken".to_owned()) }
             })
         }

@@ -64,7 +64,7 @@ impl Clock {
         let believed = time.saturating_add(micros(self.max_skew));
         let anew = to.max(time.saturating_add(micros(self.max_skew / 2)));
         let rise = |last: u64| if last > believed { anew } else { to.max(last.saturating_add(1)) };
-        let before = self.last.fetch_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(rise(last)));
+        let before = self.last.try_update(Ordering::AcqRel, Ordering::Acquire, |last| Some(rise(last)));
         let before = before.unwrap_or_default();
         if before > believed {
             let excess = (before - time).max(micros(time::set_back_by()));

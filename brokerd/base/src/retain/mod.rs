@@ -24,7 +24,7 @@ pub use level::Level;
 use mqtt::Time;
 use mqtt::message::SharedMessage;
 use order::{HasTopic, RetainedEntry};
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 pub use replica::{Head, List};
 use seek::{FilterSeeker, Verdict};
 
@@ -239,7 +239,7 @@ impl Retained {
     /// Removes expired messages in chunks, and passes each chunk to `tell`. `clock` is the time of the hybrid clock.
     /// Returns the number of removed messages.
     pub fn expire(&self, now: Time, clock: u64, tell: impl FnMut(Vec<Change>)) -> usize {
-        for_each_chunk(|| self.inner.write().expire(now, clock, &self.deletion()), tell)
+        for_each_chunk(&self.inner, |inner| inner.expire(now, clock, &self.deletion()), tell)
     }
 
     #[must_use]
@@ -249,11 +249,18 @@ impl Retained {
     }
 }
 
-/// Passes chunks to `tell` until one is not full, and returns the number of changes. Only `next_chunk` takes the lock.
-fn for_each_chunk(next_chunk: impl Fn() -> Vec<Change>, mut tell: impl FnMut(Vec<Change>)) -> usize {
+/// Passes chunks to `tell` until one is not full, and returns the number of changes. Only `next_chunk` has the lock.
+fn for_each_chunk<T>(
+    lock: &RwLock<T>,
+    next_chunk: impl Fn(&mut T) -> Vec<Change>,
+    mut tell: impl FnMut(Vec<Change>),
+) -> usize {
     let mut total = 0;
     loop {
-        let chunk = next_chunk();
+        let mut guard = lock.write();
+        let chunk = next_chunk(&mut guard);
+        // Otherwise this thread could take the lock again before a waiting worker has woken up.
+        RwLockWriteGuard::unlock_fair(guard);
         let count = chunk.len();
         total += count;
         if count > 0 {

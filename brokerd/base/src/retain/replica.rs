@@ -176,12 +176,14 @@ impl Retained {
     /// Removes expired tombstones, and passes each chunk to `tell`.
     pub fn forget_deletions(&self, clock: u64, tell: impl FnMut(Vec<Change>)) {
         let Some(life) = self.tombstone_ttl else { return };
-        let next_chunk = || {
-            let tombstones = &mut self.inner.write().tombstones;
-            let forgotten = std::iter::from_fn(|| tombstones.pop_expired(clock, life)).take(CHUNK_SIZE);
-            forgotten.map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten }).collect()
-        };
-        for_each_chunk(next_chunk, tell);
+        for_each_chunk(
+            &self.inner,
+            |inner| {
+                let forgotten = std::iter::from_fn(|| inner.tombstones.pop_expired(clock, life)).take(CHUNK_SIZE);
+                forgotten.map(|(topic, stamp)| Change { topic, stamp, what: Content::Forgotten }).collect()
+            },
+            tell,
+        );
     }
 
     /// Lowers stamps above `time` by `excess`. This node issued them while its clock was that far ahead. Other nodes

@@ -103,5 +103,5 @@ fn describe_ack(ack: &Ack<'_>, fields: &mut Fields) {
     };
     fields.text("packet", name);
     fields.number("id", ack.packet_id.get());
-    fields.text_if("reason", Some(ack.reason.text()).filter(|_| ack.reason != ReasonCode::Success));
+    fields.text_if("reason", (ack.reason != ReasonCode::Success).then(|| ack.reason.text()));
 }

@@ -187,7 +187,7 @@ impl Sent<'_> {
     /// Adds the reason code at this position, unless it is success, and the related properties of MQTT 5.0.
     fn reason(&self, at: usize, fields: &mut Fields) -> Option<()> {
         let reason = ReasonCode::from_byte(*self.body.get(at)?)?;
-        fields.text_if("reason", Some(reason.text()).filter(|_| reason != ReasonCode::Success));
+        fields.text_if("reason", (reason != ReasonCode::Success).then(|| reason.text()));
         let (width, _) = read_varint(self.body.get(at + 1..)?)?;
         for (name, value) in read_properties(self.body.get(at + 1 + width..)?) {
             let shown = match name {

@@ -110,7 +110,7 @@ fn parse_answer(answer: &[u8]) -> Result<Vec<Record>, Option<QueryError>> {
         RData::AAAA(aaaa) => Some(Record::Address(Ipv6Addr::from(aaaa.address).into())),
         // RFC 2782: the target `.` means that there is no such service.
         RData::SRV(srv) => {
-            Some(Record::Service(srv.target.to_string(), srv.port)).filter(|_| !srv.target.get_labels().is_empty())
+            (!srv.target.get_labels().is_empty()).then(|| Record::Service(srv.target.to_string(), srv.port))
         }
         _ => None, // CNAME: the server has resolved it
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use platform::watch;
 use ring::hmac;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring as provider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 
@@ -39,7 +39,7 @@ impl Identity {
         let wrong = |error: &dyn std::fmt::Display| IdentityError(error.to_string());
         let made = rcgen::generate_simple_self_signed(vec!["brokerd".to_owned()]).map_err(|error| wrong(&error))?;
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
-        let crypto = Arc::new(provider::default_provider());
+        let crypto = Arc::new(files::tls::provider());
         let mut server = ServerConfig::builder_with_provider(crypto.clone())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| wrong(&error))?

@@ -42,7 +42,7 @@ impl PeerReach {
         let slot = usize::from(slot.0) % PeerSet::CAPACITY;
         let (word, shift) = (&self.0[slot / PEERS_PER_WORD], slot % PEERS_PER_WORD);
         let changed = |bits: u64| Some(bits & !(removed << shift) | added << shift);
-        let _ = word.fetch_update(Ordering::SeqCst, Ordering::SeqCst, changed); // it fails only for `None`
+        let _ = word.try_update(Ordering::SeqCst, Ordering::SeqCst, changed); // it fails only for `None`
     }
 }
 

@@ -24,8 +24,8 @@ pub(super) async fn accept(socket: &ListeningSockets, listener: &Arc<Listener>, 
     let mut rate = RateLimit::new(listener.config.max_connect_rate);
     let (mut has_waited, mut descriptors) = (false, limits::client_fd_limit());
     let mut full = RefusalLog::default();
-    for count in 1.. {
-        if count % ACCEPT_BATCH == 0 {
+    for count in (1..=ACCEPT_BATCH).cycle() {
+        if count == ACCEPT_BATCH {
             tokio::task::yield_now().await;
         }
         let is_late = rate.acquire().await | std::mem::take(&mut has_waited);

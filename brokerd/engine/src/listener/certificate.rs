@@ -8,7 +8,6 @@ use std::time::SystemTime;
 use brokerd_base::tickets::Tickets;
 use brokerd_config::{self as config, Kind};
 use files::pem::Facts;
-use rustls::crypto::ring;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
@@ -113,7 +112,7 @@ fn client_verifier(tls: &config::Tls, contents: &TlsFiles) -> Result<Option<Arc<
     for anchor in anchors {
         roots.add(anchor.clone()).map_err(file_error("client_ca", path))?;
     }
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(ring::default_provider()));
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(files::tls::provider()));
     let builder = if tls.require_client_certificate { builder } else { builder.allow_unauthenticated() };
     let inner = builder.build().map_err(file_error("client_ca", path))?;
     Ok(Some(Arc::new(ExplainingVerifier { inner, authorities, revocations })))
@@ -127,7 +126,7 @@ fn server_config(
     verifier: Option<Arc<dyn ClientCertVerifier>>,
 ) -> Result<ServerConfig, FileError> {
     let TlsFiles { certified, authorities, revocations, .. } = contents.clone();
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().map_err(file_error("certificate", &tls.certificate))?;
     // Tickets are valid only among listeners with the same rules for client certificates.
@@ -161,7 +160,7 @@ pub(super) fn load_for_service(certificate: &Path, key: &Path, protocols: &[&[u8
     let files = [certificate, key].map(FileStamp::read).to_vec();
     let certified = tls_files::read_certified_key(certificate, key)?;
     let contents = TlsFiles::from_certificate(certified.clone());
-    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(files::tls::provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(file_error("certificate", certificate))?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use files::pem::{Facts, Purpose, Revocations};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
 
@@ -55,7 +54,7 @@ fn check_chain(chain: &[CertificateDer<'_>], now: i64) -> Option<(i64, String)> 
     let (own, above) = chain.split_first()?;
     let mut roots = RootCertStore::empty();
     roots.add(above.last()?.clone().into_owned()).ok()?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(now.try_into().ok()?));
     let any = ServerName::try_from("localhost").ok()?; // the name is checked last

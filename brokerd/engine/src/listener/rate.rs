@@ -37,7 +37,7 @@ impl SharedBucket {
         }
         let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let take = |full| Some(consume(full, amount, rate, now));
-        let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
+        let before = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, take).unwrap_or_default();
         refill_delay(consume(before, amount, rate, now), now)
     }
 

@@ -124,7 +124,7 @@ mod tests {
             server.time_provider = Arc::new(PastClock); // it accepts certificates that have expired by today
             let server = Arc::new(server);
             for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-                let provider = Arc::new(rustls::crypto::ring::default_provider());
+                let provider = Arc::new(files::tls::provider());
                 let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
                 let certificates = files::pem::certificates(&at("client.pem")).unwrap();
                 let own = files::pem::certified(certificates, &at("client.key")).unwrap();

@@ -16,7 +16,7 @@ use super::*;
 static CONFIGS: LazyLock<(Arc<ServerConfig>, Arc<ClientConfig>)> = LazyLock::new(|| {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let server = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
     let server = server.with_no_client_auth().with_single_cert(vec![made.cert.der().clone()], key).unwrap();
     let mut roots = RootCertStore::empty();
@@ -127,7 +127,7 @@ async fn exhausted_keys_close_the_connection() {
         let SupportedCipherSuite::Tls12(suite) = TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 else {
             panic!("not of TLS 1.2")
         };
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = files::tls::provider();
         let common = CipherSuiteCommon { confidentiality_limit: 5, ..suite.common };
         let short_lived = Box::leak(Box::new(Tls12CipherSuite { common, ..*suite }));
         provider.cipher_suites = vec![SupportedCipherSuite::Tls12(short_lived)];

@@ -7,12 +7,20 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 
 pub use self::errors::Keys;
 use self::verifier::Verifier;
 use crate::pem;
+
+/// The algorithms of all TLS connections, incoming ones too.
+#[must_use]
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but deny.toml bans the other provider")]
+pub fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// Trusts the certificates in the file `ca`. `own` are the files of a client certificate and its key.
 ///
@@ -44,7 +52,7 @@ pub fn client_trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Cli
 }
 
 fn build_config(verifier: Verifier) -> Result<ClientConfig, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }

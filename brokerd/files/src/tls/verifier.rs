@@ -39,7 +39,7 @@ impl TrustedCertificates {
 
 impl Verifier {
     pub(super) fn new(trusted: Option<Vec<CertificateDer<'static>>>) -> Result<Self, String> {
-        let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = crate::tls::provider().signature_verification_algorithms;
         Ok(Self { trusted: trusted.map(TrustedCertificates::new).transpose()?, algorithms })
     }
 }

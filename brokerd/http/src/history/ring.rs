@@ -55,7 +55,7 @@ impl Ring {
         let mut bytes = Vec::new();
         io::Read::read_to_end(&mut io::Read::take(&file, length as u64 + 1), &mut bytes)?;
         if bytes.len() == length && bytes.starts_with(MAGIC) {
-            for (row, bytes) in self.rows.iter_mut().zip(bytes[MAGIC.len()..].chunks_exact(ROW_SIZE)) {
+            for (row, bytes) in self.rows.iter_mut().zip(bytes[MAGIC.len()..].as_chunks::<ROW_SIZE>().0) {
                 *row = decode(bytes);
                 self.last = self.last.max(row.tick);
             }
@@ -105,8 +105,8 @@ fn decode(bytes: &[u8]) -> Row {
     let (tick, values) = bytes.split_at(8);
     let tick = tick.try_into().map_or(0, u64::from_le_bytes);
     let mut row = Row { tick, ..EMPTY };
-    for (value, bytes) in row.values.iter_mut().zip(values.chunks_exact(4)) {
-        *value = bytes.try_into().map_or(MISSING, f32::from_le_bytes);
+    for (value, bytes) in row.values.iter_mut().zip(values.as_chunks().0) {
+        *value = f32::from_le_bytes(*bytes);
     }
     row
 }

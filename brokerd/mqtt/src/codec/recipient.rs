@@ -37,6 +37,6 @@ impl Recipient {
             return None;
         }
         let properties = 3 + reason.text().len();
-        Some(reason.text()).filter(|_| self.takes(bare + varint_len(properties) + properties))
+        self.takes(bare + varint_len(properties) + properties).then(|| reason.text())
     }
 }

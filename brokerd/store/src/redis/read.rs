@@ -40,7 +40,7 @@ impl Server {
             let room = (max_bytes - bytes.min(max_bytes)).clamp(1, PAGE_BYTES);
             command.arg(rows::sid(sid)).arg(&after[..]).arg((max_n - page.len()).min(PAGE_ROWS)).arg(room);
             let (more, found): (u8, Vec<Vec<u8>>) = reader.query(command).await?;
-            for pair in found.chunks_exact(2) {
+            for pair in found.as_chunks::<2>().0 {
                 if page.len() >= max_n || (bytes >= max_bytes && !page.is_empty()) {
                     break;
                 }
@@ -186,7 +186,7 @@ impl Server {
         let reader = self.reader().await?;
         let topics: Vec<Vec<u8>> = self.read_range(&reader, "topics", &from, limit).await?;
         let Some(last) = topics.last() else { return Ok(Page { items: Vec::new(), next: None }) };
-        let next = Some(String::from_utf8_lossy(last).into()).filter(|_| topics.len() >= limit);
+        let next = (topics.len() >= limit).then(|| String::from_utf8_lossy(last).into());
         let mut command = redis::cmd("HMGET");
         command.arg(self.key("retained")).arg(&topics);
         let records: Vec<Option<Vec<u8>>> = reader.query(command).await?;

@@ -43,7 +43,7 @@ fn client(directory: &Path, name: &str) -> Arc<ClientConfig> {
     let certificate = |name: &str| CertificateDer::from_pem_file(directory.join(format!("{name}.pem"))).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate("server")).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivateKeyDer::from_pem_file(directory.join(format!("{name}.key"))).unwrap();
     Arc::new(builder.with_root_certificates(roots).with_client_auth_cert(vec![certificate(name)], key).unwrap())

@@ -46,7 +46,7 @@ fn client(pki: &Pki, chain: &[&str], version: &'static SupportedProtocolVersion)
     let certificate = |name: &&str| CertificateDer::from_pem_file(pki.file(&format!("{name}.pem"))).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(certificate(&"server")).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(files::tls::provider());
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
     let key = PrivateKeyDer::from_pem_file(pki.file(&format!("{}.key", chain[0]))).unwrap();
     let chain = chain.iter().map(certificate).collect();

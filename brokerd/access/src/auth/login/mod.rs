@@ -98,7 +98,7 @@ impl LoginBackend {
         let (values, uses) =
             (Placeholders { client: given, scope, topic: None }, |name| self.settings.backend.uses(name));
         // Devices change their address, and the default request has it whether the service needs it or not.
-        let address = Some("peerhost").filter(|_| !self.is_default_request());
+        let address = (!self.is_default_request()).then_some("peerhost");
         let names = ["cert_subject", "cert_common_name", "listener"].into_iter().chain(address);
         let rest: Vec<_> = names.filter(|name| uses(name)).map(|name| values.bytes(name)).collect();
         let client_id = if given.has_made_up_id { "" } else { &*given.client_id };

@@ -375,8 +375,7 @@ impl Groups {
     /// milliseconds, because all together would overfill the queues of the connected members.
     pub fn begin_redistribution(&self, text: &str, now: mqtt::Time, interval: u64) -> bool {
         let advance = |next| (next <= now.0).then(|| now.after_millis(interval).0);
-        let begin =
-            |group: &Group| group.next_redistribution.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance);
+        let begin = |group: &Group| group.next_redistribution.try_update(Ordering::Relaxed, Ordering::Relaxed, advance);
         self.with_group(text, begin).is_some_and(|begun| begun.is_ok())
     }
 

@@ -236,7 +236,7 @@ impl Shard {
         let unread = |slot: Slot| {
             let entry = self.sessions.at(slot)?;
             let is_unread = self.arrivals.by_slot(&self.sessions, slot).is_some_and(|arrival| !arrival.is_queue_seen());
-            Some((entry.handle(slot), entry.sid()?)).filter(|_| is_unread)
+            is_unread.then_some((entry.handle(slot), entry.sid()?))
         };
         slots.into_iter().filter_map(unread).collect()
     }

@@ -228,7 +228,7 @@ impl LogReader {
         shard.begin_turn();
         let count: u64 =
             entries.map(|(entry, from)| u64::from(shard.deliver_log_entry(self.node, &entry, from, &done))).sum();
-        shard.confirm_after_commit(Some(done).filter(|_| count > 0));
+        shard.confirm_after_commit((count > 0).then_some(done));
         async move {
             tokio::task::yield_now().await;
             if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
@@ -247,7 +247,7 @@ impl LogReader {
             return;
         }
         let expired =
-            self.shard.borrow_no_clock().sweep_gaps(self.node, Some(self.swept_at).filter(|_| !self.was_unreachable));
+            self.shard.borrow_no_clock().sweep_gaps(self.node, (!self.was_unreachable).then_some(self.swept_at));
         if let Some(expired) = expired {
             (self.swept_at, self.was_unreachable) = (Instant::now(), false);
             self.count_missed(expired);

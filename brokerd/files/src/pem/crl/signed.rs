@@ -1,6 +1,5 @@
 //! Verifies the signature of a list or a certificate, with the same algorithms as TLS.
 
-use rustls::crypto::ring;
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::{BitString, Tag};
 
@@ -22,7 +21,7 @@ impl<'a> SignedData<'a> {
 
     /// The implementations of its signature algorithm, one for each kind of key.
     pub(super) fn algorithms(&self) -> impl Iterator<Item = &'static dyn SignatureVerificationAlgorithm> {
-        let all = ring::default_provider().signature_verification_algorithms.all;
+        let all = crate::tls::provider().signature_verification_algorithms.all;
         all.iter().copied().filter(|it| it.signature_alg_id().as_ref() == self.algorithm)
     }
 

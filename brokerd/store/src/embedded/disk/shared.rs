@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use fjall::PersistMode;
-use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{MappedRecursiveRwLockReadGuard, Mutex, RecursiveRwLock, RecursiveRwLockReadGuard};
 
 use super::ballast::Ballast;
 use super::instance::{Instance, Mode, TableOptions};
@@ -23,8 +23,9 @@ pub(super) struct Shared {
     pub(super) settings: DiskSettings,
     pub(super) options: TableOptions,
     pub(super) sizes: Sizes,
-    /// `None` if reopening has failed. Only the thread of `low_space` takes the write lock.
-    pub(super) instance: RwLock<Option<Instance>>,
+    /// `None` if reopening has failed. Only the thread of `low_space` takes the write lock. It is recursive, because the
+    /// visitor of a scan may read too.
+    pub(super) instance: RecursiveRwLock<Option<Instance>>,
     /// The bytes in the journals, in low-space mode. That mode locks it for every write, and after `instance`.
     pub(super) journal_bytes: Mutex<u64>,
     /// Counts the checkpoints and reopenings.
@@ -39,9 +40,8 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn instance(&self) -> Result<MappedRwLockReadGuard<'_, Instance>, StoreError> {
-        // The visitor of a scan may read too.
-        match RwLockReadGuard::try_map(self.instance.read_recursive(), Option::as_ref) {
+    pub(super) fn instance(&self) -> Result<MappedRecursiveRwLockReadGuard<'_, Instance>, StoreError> {
+        match RecursiveRwLockReadGuard::try_map(self.instance.read(), Option::as_ref) {
             Ok(instance) if !self.is_dead.load(Relaxed) => Ok(instance),
             _ => Err(StoreError::Down("an earlier write failed".into())),
         }
@@ -50,7 +50,7 @@ impl Shared {
     /// Disables the store after a failed write, because the state of the engine is unknown.
     pub(super) fn mark_dead(&self, error: &fjall::Error) -> StoreError {
         self.is_dead.store(true, Relaxed);
-        if let Some(instance) = &*self.instance.read_recursive() {
+        if let Some(instance) = &*self.instance.read() {
             instance.compaction.record_failure();
         }
         self.space.refresh(); // the disk may be full

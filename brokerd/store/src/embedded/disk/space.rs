@@ -82,7 +82,7 @@ impl DiskSpace {
     /// Whether a small addition fits that a full store should not refuse. It may use the reserve.
     pub(in crate::embedded) fn admit_to_reserve(&self, bytes: u64) -> bool {
         bytes <= self.commit_budget()
-            || self.allowance.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+            || self.allowance.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
     /// Like [`Self::commit_budget`], but half of the reserve beyond the working space stays free.

@@ -79,7 +79,7 @@ pub(crate) async fn queued_seqs(backend: &Arc<dyn Backend>, sid: Sid) -> Vec<u64
 /// Submits one entry after the other, and records the acknowledged ones in `acked`.
 async fn submit_load(store: Arc<Store>, sid: Sid, acked: Arc<Mutex<BTreeSet<u64>>>, ended: oneshot::Receiver<()>) {
     let work = async {
-        for seq in 1.. {
+        for seq in 1..u64::MAX {
             let acked = acked.clone();
             let done = Box::new(move |result: Result<Outcome, StoreError>| {
                 if result.is_ok_and(|outcome| outcome.fenced.is_empty() && !outcome.is_full) {

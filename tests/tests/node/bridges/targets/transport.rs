@@ -42,7 +42,7 @@ struct TlsTerminator {
 impl TlsTerminator {
     async fn start(names: &[&str], broker: SocketAddr) -> Self {
         let (certificate, key) = self_signed(names);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(files::tls::provider());
         let key = provider.key_provider.load_private_key(key.serialize_der().try_into().unwrap()).unwrap();
         let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate.der().clone()], key));
         let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
