@@ -22,17 +22,14 @@ pub fn has_accepted_config(output: &Output) -> bool {
     output.status.success() || (!cfg!(feature = "kafka") && only_lacks_kafka)
 }
 
-/// `target/<profile>`: two levels above a test executable (`target/<profile>/deps/name-hash`), one above other
-/// binaries.
+/// `target/<profile>`. A test executable is in its directory `build/<crate>/<hash>/out`, and other binaries are directly in it.
 #[must_use]
 pub fn directory() -> &'static Path {
     static DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
     DIRECTORY.get_or_init(|| {
         let executable = std::env::current_exe().expect("the path of this executable");
-        let mut directory = executable.parent().expect("a directory").to_path_buf();
-        if directory.ends_with("deps") {
-            directory.pop();
-        }
+        let levels = if executable.with_file_name("").ends_with("out") { 5 } else { 1 };
+        let directory = executable.ancestors().nth(levels).expect("a directory").to_path_buf();
         // `tests/run` sets this variable to the directory that it has just built. That saves one cargo call per test.
         if std::env::var_os("BROKERD_TEST_BUILT").is_none_or(|built| directory != built) {
             build(&directory);
