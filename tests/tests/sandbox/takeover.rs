@@ -400,6 +400,33 @@ async fn exclusive_subscription_moves_with_its_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rival_gets_no_exclusive_subscription_during_a_move() {
+    for store in [MEMORY, DISK] {
+        let sandbox = Sandbox::start_with(2, &[store, &["mqtt.exclusive_subscription=true"]].concat()).await;
+        let mut panel = sandbox.new_session(0, "panel").await;
+        assert_eq!(panel.subscribe("$exclusive/t", 1).await, 1);
+        let keep_trying = async |node: usize| {
+            let mut rival = sandbox.new_session(node, &format!("rival-{node}")).await;
+            while rival.subscribe("$exclusive/t", 1).await == 0x97 {}
+        };
+        let move_around = async {
+            let mut publisher = sandbox.new_session(0, "publisher").await;
+            for round in 1..=20 {
+                panel = sandbox.resume_session(round % 2, "panel").await;
+                publisher.publish("t", round.to_string().as_bytes(), 1).await;
+                // An acknowledgement may be lost with the former connection.
+                while panel.receive().await.text() != round.to_string() {}
+            }
+        };
+        tokio::select! {
+            () = keep_trying(0) => panic!("the rival on the first node has the filter"),
+            () = keep_trying(1) => panic!("the rival on the second node has the filter"),
+            () = move_around => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn return_to_another_node_cancels_the_will() {
     let sandbox = Sandbox::start_with(2, MEMORY).await;
     let mut watcher = Raw::connect(sandbox.nodes[1].mqtt, &Connect::v5("watcher")).await;

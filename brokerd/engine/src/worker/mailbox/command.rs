@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::{Conversation, DecisionCache, Identity, QueryResults, Step};
 use brokerd_base::registry::batch::Moved;
-use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned};
+use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, LastWill, Owned, Refusal};
 use brokerd_base::router::{NodeTag, Outcome};
 use mqtt::Time;
 use mqtt::message::SharedMessage;
@@ -40,8 +40,10 @@ pub(crate) enum Command {
     ExclusiveReclaimed {
         client_id: Arc<str>,
         filter: String,
-        granted: Option<Epoch>,
+        outcome: Result<Epoch, Refusal>,
     },
+    /// Releases the exclusive filters of a moved session, with its epoch, if no other node has claimed them.
+    EndExclusiveMove(Vec<Arc<str>>, Epoch),
     ExclusiveLost {
         client_id: Arc<str>,
         filter: String,

@@ -22,6 +22,8 @@ struct HolderRow {
     key: Arc<str>,
     client_id: Arc<str>,
     state: ClaimState,
+    /// The epoch of the session that has left for another node. The row keeps rivals out until that node has the filter.
+    moved: Option<Epoch>,
 }
 
 #[derive(Clone, Copy)]
@@ -49,12 +51,40 @@ impl ExclusiveFilters {
         let mut table = self.0.lock();
         let Some(row) = table.row(key) else {
             let state = ClaimState::Claiming { lost_at: Epoch(0), is_wanted: true };
-            let place = table.rows.insert(HolderRow { key: key.clone(), client_id: client_id.clone(), state });
+            let place =
+                table.rows.insert(HolderRow { key: key.clone(), client_id: client_id.clone(), state, moved: None });
             table.by_key.insert(key.clone(), place);
             return Reservation::Claim;
         };
         let is_held = matches!(row.state, ClaimState::Held(_)) && row.client_id == *client_id;
-        if is_held { Reservation::Held } else { Reservation::Taken }
+        if !is_held {
+            return Reservation::Taken;
+        }
+        row.moved = None;
+        Reservation::Held
+    }
+
+    /// Whether any client has the filter. A pending claim does not count.
+    pub(crate) fn is_held(&self, key: &str) -> bool {
+        self.0.lock().row(key).is_some_and(|row| matches!(row.state, ClaimState::Held(_)))
+    }
+
+    /// Keeps the filter of a leaving session through [`Self::release`], until [`Self::end_move`] or [`Self::supersede`].
+    pub(crate) fn begin_move(&self, key: &str, client_id: &str, session: Epoch) {
+        if let Some(row) = self.0.lock().row(key).filter(|row| *row.client_id == *client_id) {
+            row.moved = Some(session);
+        }
+    }
+
+    /// Releases the filter, unless its session has returned. Returns the epoch to release, if any.
+    pub(crate) fn end_move(&self, key: &str, session: Epoch) -> Option<Epoch> {
+        let client_id = {
+            let mut table = self.0.lock();
+            let row = table.row(key).filter(|row| row.moved == Some(session))?;
+            row.moved = None;
+            row.client_id.clone()
+        };
+        self.release(key, &client_id)
     }
 
     /// Gives a filter back to a stored session, unless a client holds it. A pending claim for it fails.
@@ -81,7 +111,7 @@ impl ExclusiveFilters {
     /// Ends a client's subscription. Returns the epoch to release, if any.
     pub(crate) fn release(&self, key: &str, client_id: &str) -> Option<Epoch> {
         let mut table = self.0.lock();
-        let row = table.row(key).filter(|row| *row.client_id == *client_id)?;
+        let row = table.row(key).filter(|row| *row.client_id == *client_id && row.moved.is_none())?;
         match &mut row.state {
             ClaimState::Claiming { is_wanted, .. } => {
                 *is_wanted = false;
@@ -168,6 +198,20 @@ mod tests {
         assert_eq!(table.release(&key, &bob), None, "it is not his");
         assert_eq!(table.release(&key, &ann), Some(Epoch(5)));
         assert_eq!((table.owner(&key), table.reserve(&key, &bob)), (None, Reservation::Claim));
+    }
+
+    #[test]
+    fn filter_of_a_moved_session_stays_until_the_move_ends() {
+        let (table, key, ann, bob) = fixture();
+        table.restore(&key, &ann, Epoch(5));
+        table.begin_move(&key, &ann, Epoch(1));
+        assert_eq!((table.release(&key, &ann), table.reserve(&key, &bob)), (None, Reservation::Taken));
+        assert_eq!(table.reserve(&key, &ann), Reservation::Held);
+        assert_eq!(table.end_move(&key, Epoch(1)), None, "the session has returned");
+        table.begin_move(&key, &ann, Epoch(2));
+        assert_eq!(table.end_move(&key, Epoch(1)), None, "that was an earlier move");
+        assert_eq!(table.end_move(&key, Epoch(2)), Some(Epoch(5)));
+        assert_eq!(table.reserve(&key, &bob), Reservation::Claim);
     }
 
     #[test]

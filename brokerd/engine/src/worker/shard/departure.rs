@@ -19,7 +19,7 @@ use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::{
-    Shard, ended_members, evictions, handover, open_publications, sources, superseded, will_rows,
+    Shard, ended_members, evictions, exclusive, handover, open_publications, sources, superseded, will_rows,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -177,6 +177,7 @@ impl Shard {
             self.takeovers.end_departure(&self.sessions.client_id(slot));
         }
         self.log().session_state(slot, "deleted a session that has moved");
+        exclusive::begin_move(self, slot);
         let Some((client_id, epoch)) = self.evict_session(slot) else { return };
         self.counters.count(Counter::SessionMoved);
         // If the registrar did not learn of the new owner, it still lists this node.

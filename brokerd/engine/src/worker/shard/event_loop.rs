@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use brokerd_base::overload::Step;
-use brokerd_base::registry::exclusive_key;
 use brokerd_base::router::Ticket;
 use counters::internal::Counter;
 use mqtt::Time;
@@ -18,7 +17,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{
     Shard, clean_members, handover, observe, outbox, reassign, redistribute, refusals, shared_store, sources, wills,
 };
-use crate::worker::shard::{full_tenants, history_limits, step, superseded};
+use crate::worker::shard::{exclusive, full_tenants, history_limits, step, superseded};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -263,11 +262,10 @@ impl Shard {
                 self.handle_auth_step(session, epoch, conversation, *step)
             }
             Command::ExclusivesClaimed(claim, outcomes) => self.resume_subscribe(claim, &outcomes),
-            Command::ExclusiveReclaimed { client_id, filter, granted } => {
-                if !self.finish_exclusive_claim(&exclusive_key(&filter), granted) {
-                    self.handle_exclusive_lost(&client_id, &filter);
-                }
+            Command::ExclusiveReclaimed { client_id, filter, outcome } => {
+                exclusive::finish_reclaim(self, client_id, filter, outcome)
             }
+            Command::EndExclusiveMove(keys, epoch) => exclusive::end_move(self, &keys, epoch),
             Command::ExclusiveLost { client_id, filter } => self.contest_exclusive(client_id, filter),
             Command::ClaimExclusive { client_id, filter } => self.claim_exclusive(client_id, filter),
             Command::CheckDraining(session) => full_tenants::check_draining(self, session),

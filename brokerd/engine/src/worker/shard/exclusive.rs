@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Verdict;
-use brokerd_base::registry::{Claim, Epoch, Holder, Owned, Service, exclusive_key};
+use brokerd_base::registry::{Claim, Epoch, Holder, Owned, Refusal, Service, exclusive_key};
 use counters::internal::Counter;
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
@@ -21,9 +21,12 @@ use crate::worker::shard::Shard;
 /// Two sessions of one client take a filter from each other at this interval, until one of them is superseded.
 const CONTEST_DELAY: Duration = Duration::from_secs(1);
 
+/// How long the former node of a session keeps its filters, if the new node does not claim them.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Time limit for all claims of one SUBSCRIBE. Filters not claimed by then are refused.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a claim checks whether a pause of the cluster has ended.
+/// How often a claim checks whether a pause of the cluster, or another claim, has ended.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 pub(crate) struct ExclusiveClaim {
@@ -86,8 +89,7 @@ impl Shard {
         }
     }
 
-    /// Claims the exclusive filters of a session that has arrived from another node. The session loses filters that
-    /// another client has claimed meanwhile.
+    /// Claims the exclusive filters of a session that has arrived from another node. That node keeps them meanwhile.
     pub(super) fn claim_exclusives(&mut self, slot: Slot) {
         let Some(entry) = self.sessions.at(slot) else { return };
         let filters: Vec<String> =
@@ -112,13 +114,16 @@ impl Shard {
         let key = exclusive_key(&filter);
         match self.shared.exclusives.reserve(&key, &client_id) {
             Reservation::Held => {}
+            Reservation::Taken if !self.shared.exclusives.is_held(&key) => {
+                self.schedule(RETRY_DELAY, Command::ClaimExclusive { client_id, filter });
+            }
             Reservation::Taken => self.handle_exclusive_lost(&client_id, &filter),
             Reservation::Claim => {
                 let claim = exclusive_claim(&key, &client_id);
                 let cluster = self.shared.cluster.clone();
                 self.spawn(async move {
-                    let granted = cluster.claim(claim).await.ok().map(|grant| grant.epoch);
-                    Command::ExclusiveReclaimed { client_id, filter, granted }
+                    let outcome = cluster.claim(claim).await.map(|grant| grant.epoch);
+                    Command::ExclusiveReclaimed { client_id, filter, outcome }
                 });
             }
         }
@@ -207,6 +212,39 @@ impl Shard {
             self.shared.cluster.release(key, epoch);
         }
         is_held
+    }
+}
+
+/// Keeps the filters of a session that leaves this node. Its new node claims them only after the move.
+pub(super) fn begin_move(shard: &Shard, slot: Slot) {
+    let Some(entry) = shard.sessions.at(slot) else { return };
+    let keys: Vec<_> =
+        entry.session.subscriptions_of_others().filter_map(Granted::exclusive).map(exclusive_key).collect();
+    for key in &keys {
+        shard.shared.exclusives.begin_move(key, entry.session.client_id(), entry.epoch);
+    }
+    if !keys.is_empty() {
+        shard.schedule(MOVE_TIMEOUT, Command::EndExclusiveMove(keys, entry.epoch));
+    }
+}
+
+pub(super) fn end_move(shard: &Shard, keys: &[Arc<str>], session: Epoch) {
+    for key in keys {
+        if let Some(epoch) = shard.shared.exclusives.end_move(key, session) {
+            shard.shared.cluster.release(key, epoch);
+        }
+    }
+}
+
+/// A session loses a subscription that it has already only if another client holds the filter.
+pub(super) fn finish_reclaim(shard: &mut Shard, client_id: Arc<str>, filter: String, outcome: Result<Epoch, Refusal>) {
+    if shard.finish_exclusive_claim(&exclusive_key(&filter), outcome.ok()) {
+        return;
+    }
+    if outcome == Err(Refusal::Held) {
+        shard.handle_exclusive_lost(&client_id, &filter);
+    } else {
+        shard.contest_exclusive(client_id, filter);
     }
 }
 
