@@ -247,8 +247,12 @@ async fn with_tls(name: &str, host: &str) -> (FakeKafka, NodeOptions, [tempfile:
     let mut roots = RootCertStore::empty();
     roots.add(own.cert.der().clone()).unwrap();
     let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-    let config = ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap())
+    let provider = Arc::new(files::tls::provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build().unwrap();
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_client_cert_verifier(verifier)
         .with_single_cert(vec![own.cert.der().clone()], key);
     let kafka = FakeKafka::start(Some(TlsAcceptor::from(Arc::new(config.unwrap())))).await;
     kafka.state().host = host.trim_matches(['[', ']']).to_owned();
