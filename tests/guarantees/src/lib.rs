@@ -21,6 +21,8 @@ pub enum Guarantee {
     Retained,
     /// Exactly one live member of a shared group receives each message.
     Shared,
+    /// One client has an exclusive subscription, until it unsubscribes or its session ends.
+    Exclusive,
     /// Nothing arrives without a subscription, or if it was published after UNSUBACK.
     OnlySubscribed,
     /// The presence events of a client arrive in order.

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
-use crate::story::{Storage, Story};
+use crate::story::{Storage, Story, StoryFamily};
 use crate::{history, log, network};
 
 const MAX_STEP: Millis = 48;
@@ -55,6 +55,9 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Sources
     ];
     set.extend(story.has_history.then(|| format!("history.{}.topic=['m/#']", history::NAME)));
     set.extend(story.backlog.iter().flat_map(crate::backlog::Plan::settings));
+    if story.theme == StoryFamily::Exclusive {
+        set.push("mqtt.exclusive_subscription=true".into());
+    }
     if story.nodes == 1 {
         set.retain(|setting| !setting.starts_with("cluster."));
     }

@@ -46,6 +46,9 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
     if story.theme == StoryFamily::Operator {
         return crate::operator::play(story, root, random);
     }
+    if story.theme == StoryFamily::Exclusive {
+        return crate::exclusive::play(story, root, random);
+    }
     let mut play = StoryRunner { theme: story.theme, world: World::new(story, root, random.fork()), random };
     if story.theme == StoryFamily::Firewall {
         play.world.network.enable_firewall();
@@ -182,6 +185,7 @@ impl StoryRunner {
             StoryFamily::Upgrade
             | StoryFamily::History
             | StoryFamily::Backlog
+            | StoryFamily::Exclusive
             | StoryFamily::Operator
             | StoryFamily::OperatorUnreplicated
             | StoryFamily::OperatorDatabase => self.world.run_for(fault.lasts - busy),

@@ -42,10 +42,12 @@ pub enum StoryFamily {
     /// The same for a cluster that begins without replicas, on disk or in memory.
     OperatorUnreplicated,
     OperatorDatabase,
+    /// A session with exclusive subscriptions moves while nodes stop and fail. Other clients keep asking for its filters.
+    Exclusive,
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 16] = [
+    pub const ALL: [(&str, Self); 17] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
@@ -62,6 +64,7 @@ impl StoryFamily {
         ("operator", Self::Operator),
         ("operator-unreplicated", Self::OperatorUnreplicated),
         ("operator-database", Self::OperatorDatabase),
+        ("exclusive", Self::Exclusive),
     ];
 }
 
@@ -189,6 +192,7 @@ impl Story {
                 return crate::operator::story(random.pick(&[Storage::Memory, Storage::Disk, Storage::Disk]));
             }
             StoryFamily::OperatorDatabase => return crate::operator::story(Storage::Database),
+            StoryFamily::Exclusive => return crate::exclusive::story(random),
             StoryFamily::Outage => return crate::play::outage::story(random),
             StoryFamily::History => {
                 use StoryFamily::*;
@@ -244,6 +248,7 @@ impl Fault {
             | StoryFamily::History
             | StoryFamily::Outage
             | StoryFamily::Backlog
+            | StoryFamily::Exclusive
             | StoryFamily::Operator
             | StoryFamily::OperatorUnreplicated
             | StoryFamily::OperatorDatabase => any,

@@ -235,3 +235,9 @@ fn planned_work_without_replicas_loses_nothing() {
 fn planned_work_with_a_database_loses_nothing() {
     assert_guarantees(StoryFamily::OperatorDatabase, 0..2);
 }
+
+/// These seeds have replicas, memory, a database and disks.
+#[test]
+fn exclusive_subscription_stays_with_its_session() {
+    assert_guarantees(StoryFamily::Exclusive, 1..6);
+}

@@ -24,7 +24,8 @@ pub struct Claim {
     pub clean_start: bool,
     /// The granted session expiry, in seconds.
     pub session_expiry: u32,
-    /// The highest epoch of this id that the claimant knows; 0 is none.
+    /// The highest epoch of this id that the claimant knows; 0 is none. For an exclusive key, 0 means a new
+    /// subscription, which every existing one refuses.
     pub known: Epoch,
 }
 
@@ -332,6 +333,13 @@ pub trait LocalSessions: Send + Sync {
     fn owned(&self, cursor: u64, limit: usize) -> Boxed<'_, OwnedPage>;
     /// The epoch and the holder of an id, if it is owned here.
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
+    /// The client that has an [`exclusive_key`] here, even if its registrar does not know that. Completes only after
+    /// the stored sessions are loaded.
+    #[doc(hidden)]
+    fn exclusive_holder(&self, key: &Arc<str>) -> Boxed<'_, Option<Holder>> {
+        let owned = self.owned_one(key);
+        Box::pin(async { owned.await.map(|(_, holder)| holder) })
+    }
     /// The subset of these ids that this node owns.
     fn owned_among(&self, ids: Vec<Arc<str>>) -> Boxed<'_, Vec<Owned>> {
         Box::pin(async move {

@@ -25,6 +25,7 @@ mod scan;
 mod send_wills;
 mod shared_barrier;
 mod storm;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -41,7 +42,7 @@ use brokerd_base::LogLimit;
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{
     Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
-    Loss, Owned, Recent, Refusal, RelayResult, Relayed, event_order,
+    Loss, Owned, Recent, Refusal, RelayResult, Relayed, event_order, exclusive_filter,
 };
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
@@ -82,6 +83,12 @@ pub trait Peers: Send + Sync {
     #[doc(hidden)]
     fn shares_barriers(&self, _node: &str) -> bool {
         false
+    }
+    /// The peers with a subscription to exactly this filter, including failed ones whose sessions await a new node. Also
+    /// the peers that are down only for this node, because their routes are not known.
+    #[doc(hidden)]
+    fn possible_subscribers(&self, _filter: &str) -> Vec<String> {
+        Vec::new()
     }
     /// Reports that many sessions are moving from or to this node.
     #[doc(hidden)]
@@ -371,6 +378,9 @@ impl Claims {
         let _open = storm::is_part_of_move(&what).then(|| self.begin_move_request());
         match what {
             request::What::Claim(claim) => Box::pin(self.on_claim(from, claim)).await,
+            request::What::Lookup(pb::Lookup { client_id }) if exclusive_filter(&client_id).is_some() => {
+                Box::pin(self.find_subscriber(Arc::from(client_id))).await
+            }
             request::What::Lookup(pb::Lookup { client_id }) => {
                 let (OwnerInfo { owner, epoch, holder }, claiming) = self.find_owner(Arc::from(client_id)).await;
                 reply::What::Found(pb::Found { owner, epoch: epoch.0, holder: holder.0, claiming })

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::engine::{Decision, DecisionStep, LostSession, OwnerInfo};
 use super::lookups::LookupResults;
 use super::send_wills::SYNC_TIMEOUT;
+use super::subscribers::SearchScope;
 use super::{Claims, RETRY_DELAYS};
 
 /// Attempts to notify an unresponsive previous owner. The first ones follow quickly, because a lost link reopens
@@ -96,10 +97,12 @@ impl Claims {
         if claim.is_persistent() && claimant != self.node && self.has_lost_pinned_view() {
             return Err(Refusal::Silent);
         }
+        if self.is_pinned() && claim.is_persistent() && !self.await_sync(start + patience * 3 / 5).await {
+            return Err(Refusal::Silent);
+        }
+        let searched_by = start + patience * 4 / 5;
+        self.search_subscribers(claimant, claim, SearchScope::Likely, searched_by).await?;
         let mut step = if self.is_pinned() {
-            if claim.is_persistent() && !self.await_sync(start + patience * 3 / 5).await {
-                return Err(Refusal::Silent);
-            }
             if claimant != self.node {
                 asked.found.extend(self.local_owner(&claim.client_id).await); // local sessions are not announced
             }
@@ -134,6 +137,7 @@ impl Claims {
                     if self.still_owns(&rival, &claim.client_id, start + patience * 3 / 5).await {
                         return Err(Refusal::Held);
                     }
+                    self.search_subscribers(claimant, claim, SearchScope::All, searched_by).await?;
                     gone.push(rival);
                 }
             }

@@ -140,7 +140,7 @@ impl Core {
         is_cut_off && (!has_ended || self.is_reached_by_others(&peer.name, generation))
     }
 
-    fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
+    pub(crate) fn is_reached_by_others(&self, node: &str, generation: u64) -> bool {
         let reaches_it = |other: &Arc<Peer>| {
             let status = other.status.lock();
             *other.name != *node && status.unlinked_since.is_none() && status.list.has(node, generation)

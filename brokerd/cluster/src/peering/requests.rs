@@ -77,6 +77,8 @@ async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, kind: u32, 
 
 /// The longest time that a move waits for a failed link. It leaves the client half of the default `mqtt.connect_timeout`.
 const RELINK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The new process of a peer makes the former one count as down, a moment before it connects itself.
+const RESTART_GRACE: Duration = Duration::from_secs(1);
 
 pub(crate) struct ClaimLinks(pub(crate) Weak<Core>);
 
@@ -103,6 +105,14 @@ impl claims::Peers for ClaimLinks {
     fn shares_barriers(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| versions::shares_barriers(&peer.status.lock().version))
+    }
+
+    fn possible_subscribers(&self, filter: &str) -> Vec<String> {
+        let Some(core) = self.0.upgrade() else { return Vec::new() };
+        let (_, subscribed) = core.parts.index.holders(filter);
+        let peers = core.all_peers();
+        let possible = peers.iter().filter(|peer| may_have_subscriber(&core, peer, subscribed.contains(peer.slot)));
+        possible.map(|peer| peer.name.to_string()).collect()
     }
 
     fn note_storm(&self) {
@@ -164,6 +174,22 @@ impl claims::Peers for ClaimLinks {
             }
         })
     }
+}
+
+/// A node that stays down keeps no filter. Otherwise its own clients could not subscribe on another node.
+fn may_have_subscriber(core: &Core, peer: &Peer, has_route: bool) -> bool {
+    let (down_since, generation) = {
+        let status = peer.status.lock();
+        (status.down_since, status.generation)
+    };
+    if down_since.is_some() && core.is_reached_by_others(&peer.name, generation) {
+        return true;
+    }
+    // A failed peer counts as up until its failover has ended.
+    let is_up = core.hot.up_peers().contains(peer.slot);
+    let may_be_restarting = core.hot.peers_expected_back().contains(peer.slot)
+        && down_since.is_none_or(|since| since.elapsed() < RESTART_GRACE);
+    has_route && (is_up || may_be_restarting)
 }
 
 impl Core {

@@ -1,6 +1,6 @@
 //! The clients of the operator's cluster. The user name of a client is its tenant.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use guarantees::Guarantee;
 
@@ -8,8 +8,7 @@ use super::Operator;
 use super::ledger::Receiver;
 use crate::clock::{self, Millis};
 use crate::packet::{self, Connect, PublishOut, Version};
-use crate::read::{self, Connack, Packet};
-use crate::world::World;
+use crate::read::{Connack, Packet};
 
 pub(super) const TENANTS: [&str; 2] = ["acme", "bolt"];
 pub(super) const DELAY: Millis = 20_000;
@@ -19,47 +18,6 @@ const ANSWER_TIMEOUT: Millis = 15_000;
 const IDLE_TIME: Millis = 300;
 const STEP: Millis = 10;
 const PUBACK: u8 = 0x40;
-
-/// What the nodes have sent on the open connections.
-#[derive(Default)]
-pub(super) struct Connections(BTreeMap<u64, Connection>);
-
-#[derive(Default)]
-struct Connection {
-    input: Vec<u8>,
-    /// `None` is the end of the connection.
-    packets: VecDeque<Option<Packet>>,
-}
-
-impl Connections {
-    fn open(&mut self, world: &mut World, node: usize, connect: Connect, tenant: &str) -> u64 {
-        let socket = world.sockets.connect(0, node);
-        world.sockets.send(socket, Some(connect.login(tenant, "any").keep_alive(0).encode()));
-        self.0.insert(socket, Connection::default());
-        socket
-    }
-
-    fn close(&mut self, world: &World, socket: u64) {
-        world.sockets.send(socket, None);
-        self.0.remove(&socket);
-    }
-
-    /// `None` if nothing has arrived.
-    fn next(&mut self, world: &mut World, socket: u64) -> Option<Option<Packet>> {
-        for (_, socket, bytes) in world.inbox.drain(..) {
-            let Some(Connection { input, packets }) = self.0.get_mut(&socket) else { continue };
-            input.extend(bytes.iter().flatten());
-            while let Some((packet, length)) = read::packet(input, Version::V5).expect("a valid packet") {
-                input.drain(..length);
-                packets.push_back(Some(packet));
-            }
-            if bytes.is_none() {
-                packets.push_back(None);
-            }
-        }
-        self.0.get_mut(&socket)?.packets.pop_front()
-    }
-}
 
 /// A client that connects, publishes a few messages and leaves. It never resends one.
 pub(super) struct Publisher {
@@ -76,9 +34,9 @@ pub(super) struct Publisher {
 impl Operator {
     pub(super) fn start_publisher(&mut self, node: usize, count: u16) -> Publisher {
         let tenant = self.random.pick(&TENANTS);
-        let connect = Connect::v5(&format!("office{}", clock::now()));
+        let connect = Connect::v5(&format!("office{}", clock::now())).login(tenant, "any");
         Publisher {
-            socket: self.connections.open(&mut self.world, node, connect, tenant),
+            socket: self.connections.open(&mut self.world, node, connect),
             node,
             tenant,
             count,
@@ -148,7 +106,8 @@ impl Operator {
     /// A device subscribes, and reads its queue. Returns whether the node has accepted it.
     pub(super) fn try_visit(&mut self, node: usize, device: Receiver, must_have_session: bool) -> bool {
         let Receiver::Device(tenant, client_id) = device else { unreachable!("only a device connects") };
-        let socket = self.connections.open(&mut self.world, node, Connect::v5(client_id).persistent(), tenant);
+        let connect = Connect::v5(client_id).persistent().login(tenant, "any");
+        let socket = self.connections.open(&mut self.world, node, connect);
         let mut is_subscribed = false;
         while let Some(packet) = self.await_packet(socket, if is_subscribed { IDLE_TIME } else { ANSWER_TIMEOUT }) {
             let observed = &mut self.world.observed;

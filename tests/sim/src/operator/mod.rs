@@ -15,10 +15,11 @@ use std::path::Path;
 
 use guarantees::Guarantee;
 
-use self::client::{Connections, Publisher, TENANTS};
+use self::client::{Publisher, TENANTS};
 pub(crate) use self::ledger::Ledger;
 use self::ledger::Receiver;
 use crate::clock::{self, Millis};
+use crate::connections::Connections;
 use crate::observations::Observations;
 use crate::random::Random;
 use crate::story::{Storage, Story, StoryFamily};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::registry::{Epoch, Loss, Owned};
+use brokerd_base::registry::{Epoch, Loss, Owned, exclusive_filter};
 use proto::claims as pb;
 use tokio::time::Instant;
 
@@ -78,7 +78,8 @@ impl Engine {
                 }
             }
             let over = self.ended.last_epoch(&client_id);
-            if over > epoch {
+            // A stored exclusive subscription has the epoch of its session, which may precede an earlier holder's.
+            if over > epoch && exclusive_filter(&client_id).is_none() {
                 stale.push(Owned { client_id, epoch: over, holder });
                 continue;
             }

@@ -237,13 +237,16 @@ impl Engine {
     /// Whether every live peer has announced its sessions for this view. Only then does a missing row mean that there
     /// is no owner.
     pub(super) fn has_all_announcements(&self) -> bool {
-        let mut others = self.others();
-        others.all(|name| self.peers.get(name).is_some_and(|peer| peer.received_view == Some(self.view.hash)))
+        self.others().all(|name| self.has_announced(name))
+    }
+
+    pub(super) fn has_announced(&self, peer: &str) -> bool {
+        self.peers.get(peer).is_some_and(|peer| peer.received_view == Some(self.view.hash))
     }
 
     /// Whether a peer may see nodes that this one has not met yet.
     pub(super) fn may_miss_nodes_known_to(&self, peer: &str) -> bool {
-        !self.is_pinned() && self.peers.get(peer).is_none_or(|peer| peer.received_view != Some(self.view.hash))
+        !self.is_pinned() && !self.has_announced(peer)
     }
 
     /// Claims of a node may have been lost. Until it has announced its own decisions, every claim asks it.

@@ -153,3 +153,30 @@ async fn orphan_claim_is_refused_while_client_connects() {
         assert!(sim.claim_orphan("b", &id, known).await.is_ok());
     }
 }
+
+/// The session has left `a` for `b`, whose claim has not reached the registrar.
+#[tokio::test(start_paused = true)]
+async fn exclusive_filter_of_a_moved_session_is_refused() {
+    let sim = Sim::start(&NAMES).await;
+    for number in 0..9 {
+        let key = brokerd_base::registry::exclusive_key(&number.to_string());
+        let grant = sim.claim_for("a", &key, "ann").await.unwrap();
+        sim.nodes["a"].sessions.0.lock().clear();
+        sim.nodes["b"].sessions.0.lock().insert(key.clone(), grant.epoch);
+        sim.nodes["b"].sessions.1.lock().insert(key.clone(), Holder::of("ann"));
+        for rival_node in ["a", "c"] {
+            assert_eq!(sim.claim_for(rival_node, &key, "bob").await, Err(Refusal::Held), "{number} {rival_node}");
+        }
+        sim.nodes["b"].sessions.0.lock().clear();
+        sim.claim_for("c", &key, "bob").await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn free_exclusive_filter_needs_no_lookup() {
+    let sim = Sim::start(&NAMES).await;
+    for number in 0..9 {
+        sim.claim_for("a", &format!("\0{number}"), "ann").await.unwrap();
+    }
+    assert_eq!(sim.net.lookups.load(Ordering::Relaxed), 0);
+}

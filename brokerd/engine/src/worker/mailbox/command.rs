@@ -35,22 +35,20 @@ pub(crate) enum Command {
     /// A mechanism has made a step of a re-authentication on the connection of this epoch.
     AuthStep(SessionHandle, Epoch, Box<dyn Conversation>, Box<Step>),
     /// The registrars have answered about the exclusive filters of a SUBSCRIBE.
-    ExclusivesClaimed(ExclusiveClaim, Vec<Option<Epoch>>),
-    /// The registrar has answered about an exclusive filter of a session that has moved here.
+    ExclusivesClaimed(ExclusiveClaim, Vec<Result<Epoch, Refusal>>),
+    /// The registrar has answered about the filter of an existing exclusive subscription.
     ExclusiveReclaimed {
         client_id: Arc<str>,
-        filter: String,
-        outcome: Result<Epoch, Refusal>,
+        key: Arc<str>,
+        answer: Result<Epoch, Refusal>,
     },
-    /// Releases the exclusive filters of a moved session, with its epoch, if no other node has claimed them.
-    EndExclusiveMove(Vec<Arc<str>>, Epoch),
-    ExclusiveLost {
+    ExclusiveSuperseded {
         client_id: Arc<str>,
-        filter: String,
+        key: Arc<str>,
     },
-    ClaimExclusive {
+    ReclaimExclusive {
         client_id: Arc<str>,
-        filter: String,
+        key: Arc<str>,
     },
     /// Checks whether to close a refused MQTT 3 client of a full tenant.
     CheckDraining(SessionHandle),

@@ -40,10 +40,10 @@ impl Clients for Workers {
 
 impl LocalSessions for Workers {
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
-        if let Some(filter) = exclusive_filter(client_id) {
+        if exclusive_filter(client_id).is_some() {
             if let Some(loser) = self.exclusives.supersede(client_id, loss.epoch) {
                 let mailbox = self.mailboxes.get(self.worker_of(&loser));
-                mailbox.send(Command::ExclusiveLost { client_id: loser, filter: filter.to_owned() });
+                mailbox.send(Command::ExclusiveSuperseded { client_id: loser, key: client_id.clone() });
             }
             return Box::pin(std::future::ready(()));
         }
@@ -169,6 +169,16 @@ impl LocalSessions for Workers {
             }
         })
     }
+
+    fn exclusive_holder(&self, key: &Arc<str>) -> Boxed<'_, Option<Holder>> {
+        let key = key.clone();
+        Box::pin(async move {
+            // The cluster starts before the workers, which answer only after they have restored their sessions.
+            self.sessions_restored.get_or_init(async || drop(self.call_each(|_| ()).await)).await;
+            self.exclusives.holder(&key)
+        })
+    }
+
     fn repeated(&self, message: &mqtt::Message) {
         wills::redeliver_to_recovered(&self.mailboxes, &Arc::new(message.clone()));
     }

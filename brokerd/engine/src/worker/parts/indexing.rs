@@ -20,8 +20,14 @@ pub(crate) struct Indexing {
     /// The number of changes since the last flush.
     pub(crate) changes: usize,
     pub(crate) postponed: VecDeque<PostponedWork>,
-    /// For each session, the SUBSCRIBE packets that wait for the claim of an exclusive filter.
-    claims: HashMap<SessionHandle, usize>,
+    claims: HashMap<SessionHandle, WaitingSubscribes>,
+}
+
+/// The SUBSCRIBE packets of a session that wait for the claim of an exclusive filter.
+#[derive(Default)]
+struct WaitingSubscribes {
+    count: usize,
+    new_serials: HashSet<u32>,
 }
 
 pub(crate) enum PostponedWork {
@@ -55,13 +61,43 @@ impl Indexing {
         self.claims.contains_key(&session) || self.is_busy_with(session)
     }
 
-    pub(crate) fn begin_claim(&mut self, session: SessionHandle) {
-        *self.claims.entry(session).or_default() += 1;
+    /// Keeps the subscriptions of an unfinished SUBSCRIBE out of a session's record. They may still be refused, but
+    /// another node or a restart would activate them.
+    pub(crate) fn remove_unchecked(&self, session: SessionHandle, subscriptions: &mut Vec<Granted>) {
+        if let Some(waiting) = self.claims.get(&session) {
+            subscriptions.retain(|granted| !waiting.new_serials.contains(&granted.serial));
+        }
+        for work in &self.postponed {
+            if let PostponedWork::Subscribe(progress) = work
+                && progress.session == session
+            {
+                let unchecked: HashSet<u32> = new_serials(progress.requested.as_slice()).collect();
+                subscriptions.retain(|granted| !unchecked.contains(&granted.serial));
+            }
+        }
     }
 
-    pub(crate) fn end_claim(&mut self, session: SessionHandle) {
-        if let Some(count @ 2..) = self.claims.remove(&session) {
-            self.claims.insert(session, count - 1);
+    pub(crate) fn begin_claim(&mut self, session: SessionHandle, requested: &[Requested]) {
+        let waiting = self.claims.entry(session).or_default();
+        waiting.count += 1;
+        waiting.new_serials.extend(new_serials(requested));
+    }
+
+    pub(crate) fn end_claim(&mut self, session: SessionHandle, requested: &[Requested]) {
+        let Some(waiting) = self.claims.get_mut(&session) else { return };
+        waiting.count -= 1;
+        for serial in new_serials(requested) {
+            waiting.new_serials.remove(&serial);
+        }
+        if waiting.count == 0 {
+            self.claims.remove(&session);
+        }
+    }
+
+    /// A later SUBSCRIBE may confirm a filter while the first one still waits.
+    pub(crate) fn mark_checked(&mut self, session: SessionHandle, serial: u32) {
+        if let Some(waiting) = self.claims.get_mut(&session) {
+            waiting.new_serials.remove(&serial);
         }
     }
 
@@ -75,6 +111,10 @@ impl Indexing {
         self.changes += count;
         count
     }
+}
+
+fn new_serials(requested: &[Requested]) -> impl Iterator<Item = u32> {
+    requested.iter().filter(|one| one.is_new).flat_map(|one| &one.outcome).map(|granted| granted.serial)
 }
 
 pub(crate) struct PendingSuback {

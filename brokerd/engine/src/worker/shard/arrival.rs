@@ -22,6 +22,7 @@ use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::shard::close::CLAIM_GRACE;
+use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::turn::ConfirmWaiter;
 
 /// A session that is built from the pages of another node.
@@ -61,6 +62,7 @@ impl Shard {
             MoveState::Settled
         };
         let (slot, version) = self.insert_offline(session, identity, extras, sid, (epoch, stay), fetched.detached_at);
+        exclusive::add_session(self, slot, SessionSource::OtherNode);
         self.save_session(slot);
         self.begin_arrival(slot, fetched.last_seq, true);
         if let Some(Unfetched { node, after }) = fetched.unfetched {
@@ -193,7 +195,6 @@ impl Shard {
         if entry.sid().is_none() {
             entry.session.unnumber();
         }
-        self.claim_exclusives(session.slot);
     }
 
     /// Saves the record of a complete session, or discards an incomplete one. Returns whether the move goes on.
@@ -225,7 +226,6 @@ impl Shard {
         if !entry.is_departing {
             self.set_member_offline(slot);
             self.arm_timer(slot);
-            self.claim_exclusives(slot);
         }
     }
 

@@ -261,13 +261,12 @@ impl Shard {
             Command::AuthStep(session, epoch, conversation, step) => {
                 self.handle_auth_step(session, epoch, conversation, *step)
             }
-            Command::ExclusivesClaimed(claim, outcomes) => self.resume_subscribe(claim, &outcomes),
-            Command::ExclusiveReclaimed { client_id, filter, outcome } => {
-                exclusive::finish_reclaim(self, client_id, filter, outcome)
+            Command::ExclusivesClaimed(claim, answers) => exclusive::resume_subscribe(self, claim, answers),
+            Command::ExclusiveReclaimed { client_id, key, answer } => {
+                exclusive::finish_claim(self, &client_id, &key, answer);
             }
-            Command::EndExclusiveMove(keys, epoch) => exclusive::end_move(self, &keys, epoch),
-            Command::ExclusiveLost { client_id, filter } => self.contest_exclusive(client_id, filter),
-            Command::ClaimExclusive { client_id, filter } => self.claim_exclusive(client_id, filter),
+            Command::ExclusiveSuperseded { client_id, key } => exclusive::reclaim_later(self, client_id, key),
+            Command::ReclaimExclusive { client_id, key } => exclusive::reclaim(self, client_id, key),
             Command::CheckDraining(session) => full_tenants::check_draining(self, session),
             Command::CheckHistoryWrites => history_limits::check_writes(self),
             Command::CheckMember(member) => self.check_member(member),

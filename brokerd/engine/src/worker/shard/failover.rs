@@ -15,6 +15,7 @@ use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
+use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::shard::{Shard, ended_members, handover, own_copies, repeats, superseded};
 
 impl Shard {
@@ -56,7 +57,7 @@ impl Shard {
         let was_connected = head.record.as_ref().is_some_and(|record| record.detached_at.is_none());
         let Some((slot, _)) = self.restore_session(head, MoveState::Loaded) else { return };
         let Some(handle) = self.sessions.handle(slot) else { return };
-        self.restore_exclusives(handle.slot);
+        exclusive::add_session(self, slot, SessionSource::OwnStore);
         self.delete_watermarks();
         self.recovered.add_session(handle, receipts.clone());
         if was_connected && self.presence.is_on() {

@@ -38,6 +38,7 @@ pub(crate) mod operate;
 pub(crate) mod outbox;
 pub(super) mod own_copies;
 pub(crate) mod packets;
+pub(crate) mod pages;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 pub(crate) mod publish;

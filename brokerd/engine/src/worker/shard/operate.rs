@@ -20,7 +20,7 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::shard::ended_members;
 use crate::worker::shard::queue_shares;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
-use crate::worker::shard::{Shard, observe, redistribute};
+use crate::worker::shard::{Shard, exclusive, observe, redistribute};
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -319,10 +319,8 @@ impl Shard {
         let requested = entry.session.request(std::iter::once(asked), &self.shared.settings.session);
         if decisions.is_none() {
             entry.session.set_on_hold(true);
-            let (epoch, serials) =
-                (entry.epoch, requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect());
-            self.activate_subscriptions(slot, epoch, None, requested, serials);
-            self.claim_exclusives(slot);
+            let serials = requested.iter().flat_map(|it| &it.outcome).map(|it| it.serial).collect();
+            exclusive::claim_and_activate(self, slot, None, requested, serials);
             self.begin_review(slot);
             return Ok(());
         }

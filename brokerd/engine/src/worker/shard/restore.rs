@@ -22,6 +22,7 @@ use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
+use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
 
 #[derive(Debug, Default)]
@@ -76,7 +77,7 @@ impl Shard {
         for (done, head) in restored.sessions.into_iter().enumerate() {
             event_loop::split_long_turn(self, done);
             let Some((slot, _)) = self.restore_session(head, MoveState::Settled) else { continue };
-            self.restore_exclusives(slot);
+            exclusive::add_session(self, slot, SessionSource::OwnStore);
             if self.journal.moves.is_store_shared {
                 self.start_duplicate_filter(slot);
             }

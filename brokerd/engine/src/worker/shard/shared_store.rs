@@ -20,6 +20,7 @@ use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::close::keep_for_claim;
+use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::shard::{Shard, handover};
 
 impl Shard {
@@ -111,6 +112,7 @@ impl Shard {
             received,
         };
         let (slot, version) = self.restore_session(head, MoveState::Settled)?;
+        exclusive::add_session(self, slot, SessionSource::OtherNode);
         let entry = self.sessions.at_mut(slot)?;
         if is_connecting {
             let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory

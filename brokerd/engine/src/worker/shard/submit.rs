@@ -32,6 +32,7 @@ pub(super) fn save_op(shard: &mut Shard, session: SessionHandle) -> Option<Op> {
     let entry = shard.sessions.get(session).filter(|entry| entry.move_state != MoveState::Incomplete)?;
     let sid = entry.sid()?;
     let mut record = Box::new(shard.members.record_of(entry, session.slot, shard.policy(), shard.shared.clock()));
+    shard.indexing.remove_unchecked(session, &mut record.subscriptions);
     if shard.presence.unreported.contains(&sid) {
         record.detached_at = None;
     }

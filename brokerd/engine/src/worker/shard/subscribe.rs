@@ -27,6 +27,7 @@ use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
 use crate::worker::shard::Shard;
+use crate::worker::shard::exclusive;
 use crate::worker::shard::queue_shares;
 use crate::worker::shard::reassign;
 use crate::worker::shared::Shared;
@@ -36,6 +37,19 @@ use crate::worker::turn::ConfirmWaiter;
 const MAX_RETAINED_PROBES: usize = 16;
 
 impl Shard {
+    pub(super) fn subscribe(&mut self, slot: Slot, packet_id: Option<PacketId>, requested: Vec<Requested>) {
+        self.counters.count_many(Counter::SubscribeReceived, u64::from(packet_id.is_some()));
+        // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
+        let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
+        let allowed = granted.filter(|it| {
+            self.authorizer.policy().has_authorizers()
+                && self.authorizer.check_subscription(self.sessions.at(slot), it.plain(), it.options.qos)
+                    == Verdict::Allow
+        });
+        let allowed = allowed.map(|granted| granted.serial).collect();
+        exclusive::claim_and_activate(self, slot, packet_id, requested, allowed);
+    }
+
     /// Activates the subscriptions of a SUBSCRIBE. `epoch` identifies the requesting connection. The SUBACK waits until
     /// every peer knows the routes or sends this node everything. This applies even if no route changed: another
     /// client's change of the same route may still be on its way (cluster-traps 2).
@@ -137,6 +151,8 @@ impl Shard {
             Some((ReasonCode::NotAuthorized, Counter::SubscribeAuthError))
         } else if one.is_new && self.shared.overload.step() == Step::Publishers as u8 {
             Some((ReasonCode::QuotaExceeded, Counter::SubscriptionsShed))
+        } else if one.is_new && exclusive::lacks_claim(self, slot, &granted) {
+            Some((ReasonCode::QuotaExceeded, Counter::ExclusiveRefused))
         } else {
             None
         };
@@ -156,6 +172,11 @@ impl Shard {
             }
             self.unindex(slot, &granted.filter);
             return Err(reason);
+        }
+        if !one.is_new
+            && let Some(session) = self.sessions.handle(slot)
+        {
+            self.indexing.mark_checked(session, granted.serial);
         }
         let version = self.add_to_index(slot, &granted);
         answer.codes.push(match asked.options.qos {
@@ -300,7 +321,7 @@ impl Shard {
         self.shared.index.unsubscribe(plain, self.worker, slot.0, last);
         self.shared.history_filters.remove(plain, (self.worker, slot.0), &self.shared.index, &*self.shared.forward);
         if let Some(filter) = &exclusive {
-            self.release_exclusive(slot, filter);
+            exclusive::release(self, slot, filter);
         }
     }
 

@@ -12,7 +12,7 @@ use store::internal::superseded_id;
 use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, gaps, operate};
+use crate::worker::shard::{Shard, exclusive, gaps, operate};
 
 /// Renames an offline session. Returns false if the caller must delete it instead.
 ///
@@ -114,7 +114,7 @@ fn release_subscriptions_of_others(shard: &mut Shard, slot: Slot) {
     entry.replays = Default::default();
     shard.unindex_all(slot, &groups, Vec::new().into_iter().flatten());
     for granted in &exclusives {
-        shard.release_exclusive(slot, granted.plain());
+        exclusive::release(shard, slot, granted.plain());
     }
 }
 

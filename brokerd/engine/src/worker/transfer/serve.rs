@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
-use crate::worker::shard::departure::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
+use crate::worker::shard::pages::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
 use crate::worker::transfer::resume;
 use crate::worker::workers::Workers;
 

@@ -98,3 +98,31 @@ fn merge_waits_for_the_permission_of_a_new_subscription() {
     assert!(client.line().starts_with("SUBACK"));
     assert_eq!(node.runtime.block_on(node.workers.with_session("device", merge_secret)), Some(Some(vec![7])));
 }
+
+/// Another node, or a restart, would activate all subscriptions of the record.
+#[test]
+fn record_lacks_the_subscriptions_that_wait_for_a_claim() {
+    let store = Arc::new(Store::embedded(store::memory(), Settings::default()).unwrap());
+    let settings = ["mqtt.exclusive_subscription=true"];
+    let node = Node::with_dependencies(&settings, |_| Arc::new(StandaloneForward), standalone(), Some(store));
+    let mut client = node.client(Connect { client_id: "device", ..Connect::persistent(V5) });
+    let stored_filters = |shard: &mut Shard, slot| {
+        let op = crate::worker::shard::submit::save_op(shard, shard.sessions.handle(slot).unwrap());
+        let Some(store::Op::SaveSession { record, .. }) = op else { panic!("the session is not stored") };
+        let filters = record.subscriptions.iter().map(|granted| &*granted.filter);
+        filters.filter(|filter| !filter.starts_with("$full-queue/")).collect::<Vec<_>>().join(" ")
+    };
+    let subscribe = move |shard: &mut Shard, slot| {
+        for filters in [&["$exclusive/door", "unchecked", "again"][..], &["again"]] {
+            let asked = filters.iter().map(|filter| Subscription { filter, options: Default::default() });
+            let session = &mut shard.sessions.at_mut(slot).unwrap().session;
+            let requested = session.request(asked, &shard.shared.settings.session);
+            shard.subscribe(slot, mqtt::PacketId::new(1).filter(|_| filters.len() > 1), requested);
+        }
+        stored_filters(shard, slot)
+    };
+    assert_eq!(node.runtime.block_on(node.workers.with_session("device", subscribe)).unwrap(), "again");
+    assert!(client.line().starts_with("SUBACK"));
+    let stored = node.runtime.block_on(node.workers.with_session("device", stored_filters));
+    assert_eq!(stored.unwrap(), "$exclusive/door unchecked again");
+}
