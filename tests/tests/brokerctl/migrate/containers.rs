@@ -20,6 +20,15 @@ async fn migrate(config: &str, rules: &str, service: &str) -> (TempDir, CtlOutpu
     (dir, migrated)
 }
 
+/// A container with its own image needs the output of `env`.
+async fn migrate_with_variables(compose: &str) -> (TempDir, CtlOutput) {
+    let files =
+        [("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", compose), ("vars", "HOSTNAME=a")];
+    let dir = directory(&files);
+    let migrated = shell(dir.path(), &format!("{MIGRATE} --env vars")).await;
+    (dir, migrated)
+}
+
 #[tokio::test]
 async fn listener_without_login_stays_as_private_as_in_compose() {
     let internal = "listeners.tcp.internal {bind = 1884, enable_authn = false}\nlisteners.quic.default.enabled = false";
@@ -90,8 +99,7 @@ async fn port_counts_as_private_in_doubt() {
         own("build: .\n  other:\n    image: eclipse-mosquitto\n    ports: [\"1883:1883\"]"),
         "a:\n  image: emqx\n  ports: [8883]".to_owned(),
     ] {
-        let dir = directory(&[("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose)]);
-        let migrated = shell(dir.path(), MIGRATE).await;
+        let (dir, migrated) = migrate_with_variables(&compose).await;
         assert!(written_config(dir.path()).contains("\nbind = \"127.0.0.1:1883\""), "{compose}: {migrated:?}");
     }
 }
@@ -104,8 +112,7 @@ async fn port_of_a_cluster_or_of_the_service_emqx_is_public() {
         "emqx:\n    build: .\n    ports: [1883]\n  other:\n    image: redis".to_owned(),
     ] {
         let compose = format!("services:\n  {services}");
-        let dir = directory(&[("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", &compose)]);
-        let migrated = shell(dir.path(), MIGRATE).await;
+        let (dir, migrated) = migrate_with_variables(&compose).await;
         assert!(written_config(dir.path()).contains("\nbind = \"0.0.0.0:1883\""), "{compose}: {migrated:?}");
     }
 }
@@ -115,7 +122,7 @@ async fn unread_file_of_compose_closes_the_listeners() {
     let service = "image: emqx\n    ports: [1883]";
     let mount = |name: &str, target: &str| format!("{service}\n    volumes:\n    - ./{name}:/opt/emqx/etc/{target}");
     for (services, other_file, reason) in [
-        (service.to_owned(), "compose.override.yml", "Compose may add this file"),
+        (service.to_owned(), "compose.override.yml", "Compose may read this file"),
         (format!("{}\n  b:\n    {}", mount("x", "acl.conf"), mount("acl.conf", "acl.conf")), "x", "different files"),
     ] {
         let compose = format!("services:\n  a:\n    {services}");

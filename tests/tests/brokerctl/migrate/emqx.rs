@@ -49,6 +49,39 @@ async fn emqx_users_have_their_rules() {
 }
 
 #[tokio::test]
+async fn rules_know_user_names_without_a_login() {
+    let address = ports::free();
+    let config = format!("{}authorization.no_match = deny", one_listener(address));
+    let rules = r#"{allow, {username, {re, "^dashboard$"}}, subscribe, ["$SYS/#"]}.
+                   {deny, {username, "eve"}, all, ["open"]}.
+                   {allow, {username, "ann"}, all, ["a/#"]}.
+                   {allow, all, all, ["by/${username}", "open"]}."#;
+    let dir = directory(&[("etc/emqx.conf", &config), ("etc/acl.conf", rules)]);
+    let migrated = shell(dir.path(), &format!("{MIGRATE} --complete")).await;
+    assert_eq!(migrated.code, 0, "{migrated:?}");
+    let _brokerd = start(dir.path()).await;
+    let too_long = "e".repeat(2000);
+    for (user, allowed) in [
+        (Some("ann"), &["a/x", "by/ann", "open"][..]),
+        (Some("eve"), &["by/eve"]),
+        (Some("dashboard"), &["open"]),
+        (Some("+"), &["open"]),
+        (Some(&too_long), &[]),
+        (None, &["open"]),
+    ] {
+        let connect = Connect::v5("c1");
+        let mut client = Raw::connect(address, &user.into_iter().fold(connect, |it, user| it.login(user, ""))).await;
+        for topic in ["a/x", "by/ann", "by/eve", "open"] {
+            assert_eq!(may_publish(&mut client, topic).await, allowed.contains(&topic), "{user:?} {topic}");
+        }
+        for filter in ["$SYS/#", "by/+"] {
+            assert_eq!(client.subscribe(filter, 0).await, DENIED, "{user:?} {filter}");
+        }
+        client.disconnect().await;
+    }
+}
+
+#[tokio::test]
 async fn every_result_from_emqx_is_valid() {
     for (config, opens) in [
         (

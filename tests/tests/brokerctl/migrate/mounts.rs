@@ -93,13 +93,13 @@ async fn services_may_have_their_own_data_with_equal_settings() {
 #[tokio::test]
 async fn mapping_confirms_the_files_of_a_script_unless_it_is_mistyped() {
     let compose = compose(&[MAIN], "    entrypoint: /start.sh");
-    let files = [("etc/base.hocon", REAL)];
-    let copied = "etc/emqx.conf --map-path /opt/emqx/etc=etc";
+    let files = [("etc/base.hocon", REAL), ("emqx.vars", "HOSTNAME=a")];
+    let copied = "etc/emqx.conf --map-path /opt/emqx/etc=etc --env emqx.vars";
     assert_uses_real_settings(&migrate(&compose, &files, copied).await, copied);
     let stale = [("etc/base.hocon", REAL), ("copy/emqx.conf", OTHER)];
     let unmounted = compose.replace(MAIN, "./t:/t");
     for arguments in ["etc/emqx.conf --map-path /opt/emqx/etc=copy", "etc/base.hocon"] {
-        assert_closed(&migrate(&unmounted, &stale, arguments).await, "may change its files", arguments);
+        assert_closed(&migrate(&unmounted, &stale, arguments).await, "may change EMQX's files", arguments);
     }
     let mistyped = format!("{copied} --map-path /opt/emqx/data=gone");
     assert_closed(&migrate(&compose, &files, &mistyped).await, "is not on this machine", &mistyped);
@@ -111,6 +111,54 @@ async fn settings_that_a_pod_mounts_must_be_named() {
     let files = [("base.hocon", REAL)];
     assert_closed(&migrate(pod, &files, "etc/emqx.conf").await, "base.hocon is mounted", "unnamed");
     assert_uses_real_settings(&migrate(pod, &files, "etc/emqx.conf base.hocon").await, "named");
+}
+
+#[tokio::test]
+async fn own_image_needs_the_files_and_variables_of_its_container() {
+    let files = [("emqx.vars", "HOSTNAME=a\nEMQX_MQTT__MAX_INFLIGHT=11")];
+    let (copy, variables) = ("etc/emqx.conf --map-path /opt/emqx/etc=etc", "etc/emqx.conf --env emqx.vars");
+    for image in ["build: .", "image: shop/emqx:1"] {
+        let compose = compose(&[MAIN], "").replace("image: emqx", image);
+        assert_closed(&migrate(&compose, &files, copy).await, "own image may set variables", image);
+        assert_closed(&migrate(&compose, &files, variables).await, "may have other files", image);
+        assert_uses_real_settings(&migrate(&compose, &files, &format!("{copy} --env emqx.vars")).await, image);
+    }
+}
+
+#[tokio::test]
+async fn files_that_kubernetes_changes_need_a_copy() {
+    let mount = |target: &str| format!("image: emqx\nvolumeMounts:\n- name: a\n  mountPath: /opt/emqx/{target}");
+    let pod = |container: &str| format!("kind: Pod\nspec:\n  containers:\n  - image: emqx\n    {container}");
+    let files = [("etc/base.hocon", REAL)];
+    for (manifest, reason) in [
+        (mount("etc/emqx.conf"), "Kubernetes gives EMQX its own files"),
+        (mount("etc"), "Kubernetes gives EMQX its own files"),
+        (mount("data/configs"), "cluster.hocon is mounted"),
+        ("kind: EMQX\nspec:\n  image: emqx\n  config: {data: x}".to_owned(), "Kubernetes gives EMQX its own files"),
+        (pod("args: [sh, /start.sh]"), "may change EMQX's files"),
+        (pod("lifecycle: {postStart: {exec: {command: [/load.sh]}}}"), "may change EMQX's files"),
+        ("image: {repository: shop/broker}\nemqxConfig:\n  EMQX_NAME: a".to_owned(), "its own image"),
+    ] {
+        assert_closed(&migrate(&manifest, &files, "etc/emqx.conf").await, reason, &manifest);
+    }
+    let copied = "etc/emqx.conf --map-path /opt/emqx/etc=etc";
+    assert_uses_real_settings(&migrate(&mount("etc"), &files, copied).await, copied);
+    let harmless = pod("readinessProbe: {exec: {command: [emqx, ping]}}\n  - image: curl\n    command: [sh]");
+    assert_uses_real_settings(&migrate(&harmless, &files, "etc/emqx.conf").await, &harmless);
+}
+
+#[tokio::test]
+async fn files_that_compose_may_choose_close_the_listeners() {
+    for files in [&[("compose.yml", "")][..], &[(".env", "COMPOSE_FILE=compose.yaml:prod.yaml"), ("prod.yaml", "")]] {
+        assert_closed(&migrate(&compose(&[MAIN], ""), files, "etc/emqx.conf").await, "Compose may read", files[0].0);
+    }
+}
+
+#[tokio::test]
+async fn folded_variable_is_read_whole() {
+    let compose =
+        compose(&[MAIN], "    environment:\n      EMQX_MQTT: '{retain_available = true,\n        max_inflight = 11}'");
+    assert_uses_real_settings(&migrate(&compose, &[], "etc/emqx.conf").await, &compose);
 }
 
 #[tokio::test]
@@ -139,8 +187,10 @@ async fn settings_in_doubt_close_the_listeners() {
         (&[MAIN, "./a:${DIR}/base.hocon"], "", "a", "the target of a mount"),
         (&[], "", "unused", "EMQX may not read it"),
         (&["./etc/emqx.conf:/etc/emqx/emqx.conf"], "", "unused", "EMQX may not read it"),
-        (&[MAIN], "    command: sh -c 'cp /a etc/acl.conf && emqx foreground'", "unused", "may change its files"),
-        (&[MAIN], "    entrypoint: [/start.sh]", "unused", "may change its files"),
+        (&[MAIN], "    command: sh -c 'cp /a etc/acl.conf && emqx foreground'", "unused", "may change EMQX's files"),
+        (&[MAIN], "    entrypoint: [/start.sh]", "unused", "may change EMQX's files"),
+        (&[MAIN], "    post_start: [{command: /load.sh}]", "unused", "may change EMQX's files"),
+        (&[MAIN, "./a:/usr/bin/docker-entrypoint.sh"], "", "a", "may change EMQX's files"),
         (&[MAIN], "    volumes_from: [b]", "unused", "files of another container"),
     ] {
         let compose = compose(volumes, rest);
@@ -186,6 +236,8 @@ async fn rules_come_from_the_mounted_file() {
         (mount("./real/acl.conf"), "", Some("real")),
         (compose(&[], long), "", Some("real")),
         (mount("./gone/acl.conf"), "--map-path /opt/emqx/etc=real", Some("real")),
+        (mount("./gone/acl.conf"), "--acl real/acl.conf", Some("real")),
+        (mount("./real/acl.conf"), "--acl etc/acl.conf", None),
         (mount("./gone/acl.conf"), "", None),
         (mount("${PWD}/real/acl.conf"), "", None),
         (mount("C:\\real\\acl.conf"), "", None),
@@ -213,6 +265,10 @@ async fn lines_without_settings_stop_nothing() {
         "    command: [emqx, foreground]",
         "  emqx-init:\n    image: curl\n    command: echo $${EMQX_NAME}\n    environment:\n      EMQX_SECRET: x",
         "  emqx-init:\n    image: curl\n    environment:\n      SHOP_EMQX_PASSWORD: x",
+        "    environment:\n      - EMQX_NODE__COOKIE\n      - OWN_NAME=${EMQX_NAME:-a}",
+        "    healthcheck: {test: [CMD, emqx, ping]}\n    cpus: 0.5\n    x-note: 1",
+        "  b:\n    image: emqx/nanomq\n    ports: ['1884:1883']\n    environment:\n      EMQX_HOST: a",
+        "  emqx-init:\n    image: emqx:5.8\n    entrypoint: /bin/true\n    network_mode: none",
         "    environment:\n      EMQX_LOADED_PLUGINS: emqx_prometheus",
     ] {
         let compose = format!("x-logging: &small\n  driver: local\n{}", compose(&[MAIN], rest));

@@ -149,6 +149,25 @@ async fn binary_secret_works_with_each_digest() {
     }
 }
 
+/// Everybody who reads the file could sign tokens with such a text.
+#[tokio::test]
+async fn name_of_a_variable_is_no_secret() {
+    let name = "mqtt_broker_jwt_signing_secret_key";
+    let upper = name.to_uppercase();
+    for (secret, is_accepted) in [
+        (format!("${name}"), false),
+        (format!("prefix-${upper}"), false),
+        (format!("$({name})"), false),
+        (format!("{{{{ {name} }}}}"), false),
+        (format!("__{upper}__"), false),
+        (format!("{name}$x7(%"), true),
+    ] {
+        let jwt = hmac_jwt(&format!("secret = \"{secret}\""));
+        let (dir, migrated) = migrate(&format!("authentication = [{jwt}]"), "{allow, all}.").await;
+        assert_eq!(super::has_open_listeners(dir.path()), is_accepted, "{secret}: {migrated:?}");
+    }
+}
+
 /// Signs with a private key in PKCS #8.
 fn sign(algorithm: &str, key: &[u8], message: &[u8]) -> Vec<u8> {
     let random = SystemRandom::new();

@@ -222,6 +222,11 @@ impl<'a> Authentication<'a> {
         !self.origins.is_empty() && !self.has_unproven_names
     }
 
+    /// Whether EMQX accepts any user name on every listener.
+    pub(super) fn is_off(&self) -> bool {
+        self.origins.is_empty() && self.global.closed.is_empty() && self.own.is_empty()
+    }
+
     /// Whether brokerd could accept a client without a user name through this chain.
     pub(super) fn may_accept_nameless(&self, chain: &Chain) -> bool {
         let needs_name = self.jwt.as_ref().is_some_and(|it| it.name_claim().is_some());

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::super::global::GlobalSettings;
 use super::super::lines::read_text;
+use super::super::paths::{Origin, Paths};
 use super::super::report::{Location, Remark, Report};
 use super::super::section::Section;
 use super::super::toml_text::toml_list;
@@ -15,7 +16,7 @@ use super::database_rules;
 use super::node::Node;
 use super::releases::Version;
 use super::rules::{self, NoMatchPolicy, Rules, Terms};
-use super::sources::resolve;
+use super::sources::{in_container, resolve};
 use super::subjects::InstallationFacts;
 use super::term::Term;
 use super::values::{clamped_duration, number};
@@ -178,10 +179,7 @@ fn sources<'n>(
     context: &EmqxContext<'_>,
     report: &mut Report,
 ) -> Vec<Source<'n>> {
-    let file = |place, path| {
-        let path = files.acl.map_or_else(|| resolve(path, context.paths), Path::to_path_buf);
-        Source::Rules(place, read_file(place, &path))
-    };
+    let file = |place, path| Source::Rules(place, read_rules(place, path, files.acl, context.paths));
     let mut has_database = false;
     let source = |node: &'n Node| {
         // A source that applies only to some clients may hide the denials of later ones.
@@ -237,6 +235,19 @@ fn database_source<'n>(place: &'n Location, files: RuleFiles<'_>) -> Source<'n> 
         return Source::Rules(place, Err(Remark::at(place, why)));
     }
     archive.rule_terms().map_or(Source::Imported(place), |terms| Source::Rules(place, Ok(terms)))
+}
+
+/// `path` is that of EMQX's settings. `--acl` may name a copy of a mounted file, but no other file.
+fn read_rules(place: &Location, path: &str, named: Option<&Path>, paths: &Paths) -> Result<Terms, Remark> {
+    let Some(named) = named else { return read_file(place, &resolve(path, paths)) };
+    if let Origin::Mounted(mounted) = paths.origin(&in_container(path))
+        && read_text(&mounted).is_ok_and(|expected| read_text(named).is_ok_and(|text| text != expected))
+    {
+        let why = "as these rules, but --acl names a different file, so brokerd denies everything. Leave out --acl, or \
+                   replace the mount with --map-path";
+        return Err(Remark::at(place, format!("Compose mounts {} {why}", mounted.display())));
+    }
+    read_file(place, named)
 }
 
 fn read_file(place: &Location, path: &Path) -> Result<Terms, Remark> {

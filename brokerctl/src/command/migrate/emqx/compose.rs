@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -10,12 +10,21 @@ use serde_json::Value;
 
 use super::super::paths::Mounts;
 use super::super::report::{Location, Remark};
-use super::deployment::{broker_services, is_emqx, with_defaults, yaml_entry};
-use super::main_file::Supplier;
+use super::deployment::{broker_services, with_defaults};
+use super::images::{is_emqx, is_official};
+use super::main_file::{Supplier, is_own_command};
 use super::mounts::{self, Declared, Definitions, Section, ServiceMounts};
 use super::published_ports::{ALL, Ports, parse_address, publish, published_by_both};
+use super::yaml::yaml_entry;
+use super::{compose_files, kubernetes};
 
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
+/// The beginnings of the other keys that run nothing in the container, or that `deployment` checks. Any further key may
+/// change the settings, as `post_start` and `develop` do.
+const PASSIVE_KEYS: &str = "annotations attach blkio_config cap_ cgroup container_name cpu depends_on deploy device dns \
+    domainname env_file environment expose extends external_links extra_hosts group_add healthcheck hostname init ipc \
+    isolation label links log mac_address mem oom_ pid platform pre_stop privileged pull_ read_only restart runtime scale \
+    security_opt shm_size stdin_open stop_ storage_opt sysctls tmpfs tty ulimits user uts volume working_dir x-";
 const UNREADABLE: &str = "this is not valid in a Compose file, so the published ports are not known. Correct it, or give \
                           the output of `docker compose config` in --env";
 
@@ -43,8 +52,10 @@ struct ComposeFile {
 struct Service {
     image: Option<String>,
     build: Option<IgnoredAny>,
-    entrypoint: Option<Value>,
-    command: Option<Value>,
+    #[serde(default)]
+    entrypoint: Value,
+    #[serde(default)]
+    command: Value,
     network_mode: Option<String>,
     /// A list of names, or a mapping with them as keys.
     networks: Option<Value>,
@@ -53,6 +64,8 @@ struct Service {
     volumes: Option<Vec<Value>>,
     configs: Option<Vec<Value>>,
     secrets: Option<Vec<Value>>,
+    #[serde(flatten)]
+    other_keys: BTreeMap<String, IgnoredAny>,
 }
 
 pub(super) fn is_compose_file(text: &str) -> bool {
@@ -65,9 +78,12 @@ pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, 
     let has_cluster = files.iter().any(|(_, text)| files::lines(text).any(|(_, line)| line.contains("EMQX_CLUSTER__")));
     let (mut known, mut mounts) = (BTreeSet::new(), ServiceMounts::default());
     for (file, text) in files {
-        let Some(mut compose) = parse(file, text)? else { continue };
+        let Some(mut compose) = parse(file, text)? else {
+            container.supplier = container.supplier.max(kubernetes::supplier(text));
+            continue;
+        };
         mounts.add_file(file, compose.take_definitions());
-        container.gaps.extend(unread_override(file, files));
+        container.gaps.extend(compose_files::unread(file, files));
         for (name, service) in compose.brokers(text, &known) {
             known.insert(name.to_owned());
             mounts.add_service(name, service.files(), file);
@@ -86,8 +102,11 @@ pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, 
         }
     }
     let (mounts, gaps) = mounts.finish(main, ports.keys().all(String::is_empty) && has_cluster);
+    if mounts::replaces_program(&mounts) {
+        container.supplier = Supplier::Script;
+    }
     container.mounts = mounts;
-    container.mounts.extend(files.iter().flat_map(|(_, text)| mounts::of_pod(text)));
+    container.mounts.extend(files.iter().flat_map(|(_, text)| kubernetes::mounts(text)));
     container.gaps.extend(gaps);
     container.ports = ports.into_values().reduce(published_by_both);
     Ok(container)
@@ -106,18 +125,6 @@ pub(super) fn ports_and_gaps(container: Result<Container, Remark>, gaps: &mut Ve
             Some(Ports::new())
         }
     }
-}
-
-/// Compose adds an override file by itself, unless its command names the files. So only the operator knows whether it applies.
-fn unread_override(file: &Path, named: &[(&Path, String)]) -> Option<Remark> {
-    const STEMS: [&str; 2] = ["compose", "docker-compose"];
-    file.file_stem().filter(|stem| STEMS.iter().any(|standard| stem == standard))?;
-    let names = STEMS.iter().flat_map(|stem| ["yml", "yaml"].map(|ending| format!("{stem}.override.{ending}")));
-    let is_unread = |path: &PathBuf| path.exists() && !named.iter().any(|(it, _)| it.file_name() == path.file_name());
-    let unread = names.map(|name| file.with_file_name(name)).find(is_unread)?;
-    let why = "Compose may add this file, which may contain restrictions. Give the output of `docker compose config` in \
-               --env instead, with the options that start EMQX";
-    Some(Remark::at(&Location { file: unread.display().to_string(), line: 1 }, why))
 }
 
 /// `None` for another kind of file. The parser's own errors quote their input, which may have secrets.
@@ -149,17 +156,11 @@ impl Service {
     }
 
     fn supplier(&self) -> Supplier {
-        let words = |value: &Value| match value {
-            Value::Array(words) => words.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
-            other => other.as_str().unwrap_or_default().to_owned(),
-        };
-        let start = [&self.entrypoint, &self.command].into_iter().flatten().map(words).collect::<Vec<_>>().join(" ");
-        let is_usual =
-            |word| matches!(word, "emqx" | "/opt/emqx/bin/emqx" | "foreground" | "/usr/bin/docker-entrypoint.sh");
-        let is_official =
-            |image: &str| is_emqx(image) && matches!(image.rsplit('/').nth(1), None | Some("emqx" | "library"));
+        let is_passive = |key: &String| PASSIVE_KEYS.split_whitespace().any(|start| key.starts_with(start));
+        if is_own_command([&self.entrypoint, &self.command]) || !self.other_keys.keys().all(is_passive) {
+            return Supplier::Script;
+        }
         match &self.image {
-            _ if !start.split_whitespace().all(is_usual) => Supplier::Script,
             None if self.build.is_none() => Supplier::Unknown,
             Some(image) if self.build.is_none() && is_official(image) => Supplier::OfficialImage,
             _ => Supplier::OwnImage,
@@ -193,6 +194,7 @@ impl ComposeFile {
         let is_broker = |(name, service): &(&str, &Service)| {
             names.contains(name) || service.has_emqx_image() || known.contains(*name)
         };
+        keep_if_any(&mut all, |(_, service)| service.network_mode.as_deref() != Some("none"));
         if !known.is_empty() {
             all.retain(is_broker);
         } else if !keep_if_any(&mut all, is_broker) {

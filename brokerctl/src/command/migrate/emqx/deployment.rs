@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-use serde::de::IgnoredAny;
-
 use super::super::report::{Location, Remark};
 use super::environment::{PREFIX, is_setting, parse_assignment};
+use super::images::{is_emqx, may_be_emqx};
+use super::yaml::{is_yaml, yaml_entry};
 
 /// Parts of keys and options that name another source of variables.
 const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
@@ -16,7 +16,7 @@ const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "Envi
 const HARMLESS_KEYS: [&str; 7] = ["depends_on", "deploy", "healthcheck", "labels", "logging", "restart", "ulimits"];
 const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
 /// Unlike the variables alone, this also has the ports and the image.
-const COMPOSE_REMEDY: &str = "Give the output of `docker compose config` in --env, with each variable on one line";
+const COMPOSE_REMEDY: &str = "Give the output of `docker compose config` in --env";
 const CONTINUED: &str = "this value continues in the next line, which is not read";
 
 /// A YAML key whose value is in the lines below it.
@@ -77,28 +77,19 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
     gaps
 }
 
-/// The lines of the variables whose value YAML continues in the next line.
+/// The lines of the variables that continue in the next line, although they are no entries of YAML.
 fn continued_values(text: &str) -> Vec<usize> {
     // A script or a unit may be indented in any way.
-    if serde_saphyr::from_multiple::<BTreeMap<String, IgnoredAny>>(text).is_err() {
+    if !is_yaml(text) {
         return Vec::new();
     }
     let raw: Vec<&str> = text.lines().collect();
     let indent = |line: usize| raw.get(line - 1).map_or(0, |raw| raw.len() - raw.trim_start().len());
     let lines: Vec<_> = files::lines(text).collect();
-    let mut found = Vec::new();
-    for (at, &(line, content)) in lines.iter().enumerate().filter(|(_, it)| parse_assignment(it.1).is_some()) {
-        let Some(&(next, _)) = lines.get(at + 1) else { continue };
-        // After `- >-`, all lines of the element are indented alike.
-        let opener = at.checked_sub(1).and_then(|at| lines.get(at)).filter(|(before, text)| {
-            let is_bare = *text == "-" || text.starts_with("- >") || text.starts_with("- |");
-            is_bare && indent(*before) < indent(line) && !content.starts_with("export ")
-        });
-        if indent(next) > indent(opener.map_or(line, |(before, _)| *before)) {
-            found.push(line);
-        }
-    }
-    found
+    let continued = lines
+        .array_windows()
+        .filter(|[(line, content), (next, _)]| parse_assignment(content).is_some() && indent(*next) > indent(*line));
+    continued.map(|[(line, _), _]| *line).collect()
 }
 
 /// Empties the lines of the Compose services that are evidently not EMQX. An application's `EMQX_HOST` or `env_file`
@@ -123,7 +114,7 @@ pub(super) fn without_other_services(text: &str) -> String {
         // A helper may have a name such as `emqx-init`.
         let name = yaml_entry(own.first().map_or("", |line| line.trim())).0;
         let has_broker_name = name == "emqx" || name.contains("emqx") && !is_broker_known;
-        if is_other_program(own) && !may_be_broker && !has_broker_name {
+        if is_other_program(own) && !may_be_broker && !has_broker_name || is_broker_known && lacks_network(own) {
             lines[service].fill("");
         }
     }
@@ -167,6 +158,11 @@ fn has_emqx_image(service: &[&str]) -> bool {
     service.iter().map(|line| yaml_entry(line.trim())).any(|(key, value)| key == "image" && is_emqx(value))
 }
 
+fn lacks_network(service: &[&str]) -> bool {
+    let mut entries = service.iter().map(|line| yaml_entry(line.trim()));
+    entries.any(|(key, value)| key == "network_mode" && value.trim_matches(['"', '\'']) == "none")
+}
+
 fn has_hidden_variables(service: &[&str]) -> bool {
     service
         .iter()
@@ -192,8 +188,11 @@ fn mounts_emqx_config(line: &str) -> bool {
 fn is_other_program(service: &[&str]) -> bool {
     let entries = || service.iter().map(|line| yaml_entry(line.trim()));
     let has_program = entries().any(|(key, _)| matches!(key, "image" | "build"));
-    let is_program = |key: &str| matches!(key, "image" | "build" | "context" | "dockerfile");
-    let names_emqx = entries().any(|(key, value)| is_program(key) && value.contains("emqx"));
+    let names_emqx = entries().any(|(key, value)| match key {
+        "image" => may_be_emqx(value),
+        "build" | "context" | "dockerfile" => value.contains("emqx"),
+        _ => false,
+    });
     has_program && !names_emqx && !configures_emqx(service)
 }
 
@@ -207,13 +206,6 @@ fn configures_emqx(service: &[&str]) -> bool {
         .any(|line| mounts_emqx_config(line) || parse_assignment(line).is_some_and(is_of_broker))
 }
 
-/// The key and the value of a line of YAML, without a comment.
-pub(super) fn yaml_entry(text: &str) -> (&str, &str) {
-    let text = text.trim_start_matches("- ").split(" #").next().unwrap_or_default();
-    let (key, value) = text.split_once(':').unwrap_or((text, ""));
-    (key.trim().trim_matches(['"', '\'']), value.trim())
-}
-
 fn names_env_source(text: &str, key: &str) -> bool {
     let text = text.split(" #").next().unwrap_or_default();
     ENV_SOURCE_KEYWORDS.iter().any(|word| text.contains(word))
@@ -225,11 +217,6 @@ fn has_yaml_alias(text: &str) -> bool {
     let is_name = |word: &str| word.strip_prefix('*').is_some_and(|name| name.starts_with(char::is_alphanumeric));
     !HARMLESS_KEYS.contains(&yaml_entry(text).0)
         && text.split(" #").next().unwrap_or_default().split([' ', '[', ',']).any(is_name)
-}
-
-pub(super) fn is_emqx(image: &str) -> bool {
-    let name = image.rsplit('/').next().and_then(|it| it.split([':', '@']).next()).unwrap_or_default();
-    matches!(name.trim_matches(['"', '\'']), "emqx" | "emqx-enterprise")
 }
 
 /// Replaces a variable such as `${PORT:-1883}` with its default, and any other with `?`.

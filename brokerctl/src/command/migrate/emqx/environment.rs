@@ -7,6 +7,7 @@ use super::super::report::{Location, Remark};
 use super::hocon::Document;
 use super::known::OPERATIONAL_SECTIONS;
 use super::node::{Node, Value};
+use super::yaml::yaml_entry;
 
 pub(super) const PREFIX: &str = "EMQX_";
 const MAX_KEYS: usize = 32;
@@ -36,7 +37,7 @@ impl Environment {
         for (line, text) in files::lines(text).filter(|(_, text)| has_name(text)) {
             let place = Location { file: file.display().to_string(), line };
             let Some((name, value)) = parse_assignment(text) else {
-                if is_compose && is_port_mapping(text) {
+                if is_compose && (only_reads_variables(text) || passes_unneeded_variable(text)) {
                     continue;
                 }
                 return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
@@ -80,7 +81,6 @@ impl Environment {
     pub(super) fn unexpanded(&self) -> impl Iterator<Item = &Location> {
         let is_variable =
             |rest: &str| rest.starts_with(|c: char| c.is_ascii_uppercase()) && !rest.starts_with("EMQX_ETC_DIR");
-        let is_needed = |name: &str| keys(name).first().is_some_and(|it| !OPERATIONAL_SECTIONS.contains(&&**it));
         let is_unexpanded =
             move |name: &str, value: &str| value.split("${").skip(1).any(is_variable) && is_needed(name);
         self.0.iter().filter(move |(name, (value, _))| is_unexpanded(name, value)).map(|(_, (_, place))| place)
@@ -138,11 +138,28 @@ fn has_name(line: &str) -> bool {
 }
 
 /// Whether a line is like `- "${EMQX_PORT:-1883}:1883"`, which reads a variable of Compose and sets none.
-fn is_port_mapping(line: &str) -> bool {
-    let mapping = line.strip_prefix("- ").and_then(|item| unquoted(item.trim())).unwrap_or_default();
-    let has_port =
-        mapping.rsplit_once(':').is_some_and(|(_, port)| port.trim_end_matches("/tcp").parse::<u16>().is_ok());
-    has_port && !mapping.contains('=') && !mapping.replace(&format!("${{{PREFIX}"), "").contains(PREFIX)
+fn only_reads_variables(line: &str) -> bool {
+    let mut parts = line.split("${");
+    let mut literal = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        literal += "$";
+        literal += part.split_once('}').map_or(part, |(_, rest)| rest);
+    }
+    // An element of `environment` may take its name from a variable.
+    let has_fixed_name = literal.split_once('=').map_or(literal.contains(':'), |(name, _)| !name.contains('$'));
+    has_fixed_name && !has_name(&literal)
+}
+
+/// Whether a line is like `- EMQX_NODE__COOKIE`, whose value Compose takes from its own environment.
+fn passes_unneeded_variable(line: &str) -> bool {
+    let (name, value) = yaml_entry(line);
+    let is_name = name.starts_with(PREFIX) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_name && value.is_empty() && !is_needed(name)
+}
+
+/// Whether the migration may use the value of a variable.
+fn is_needed(name: &str) -> bool {
+    keys(name).first().is_some_and(|section| !OPERATIONAL_SECTIONS.contains(&&**section))
 }
 
 /// A name in the error message of `${NAME:?MESSAGE}` does not count.

@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 
-use super::deployment::{is_emqx, yaml_entry};
 use super::releases::Releases;
+use super::yaml::yaml_entry;
 
 #[derive(Deserialize)]
 struct HelmValues {
@@ -20,6 +20,25 @@ struct ParentValues {
 struct HelmImage {
     repository: Option<String>,
     tag: String,
+}
+
+pub(super) fn is_emqx(image: &str) -> bool {
+    let name = image.rsplit('/').next().and_then(|it| it.split([':', '@']).next()).unwrap_or_default();
+    matches!(name.trim_matches(['"', '\'']), "emqx" | "emqx-enterprise")
+}
+
+pub(super) fn is_official(image: &str) -> bool {
+    is_emqx(image) && matches!(image.rsplit('/').nth(1), None | Some("emqx" | "library"))
+}
+
+/// EMQX's makers publish other programs too, such as `emqx/nanomq` and `emqx/emqx-exporter`.
+pub(super) fn may_be_emqx(image: &str) -> bool {
+    let is_of_makers = image.trim_matches(['"', '\'']).rsplit('/').nth(1) == Some("emqx");
+    if is_of_makers {
+        is_emqx(image) || image.contains('$') || image.contains("emqx-ee")
+    } else {
+        image.contains("emqx")
+    }
 }
 
 /// The releases that may run. A tag such as `latest` stands for all.

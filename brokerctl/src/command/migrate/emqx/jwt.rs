@@ -142,10 +142,30 @@ fn verified_claims(node: &Node) -> Translated<Vec<(String, String)>> {
     claims.children().into_iter().map(pair).collect::<Option<_>>().ok_or_else(|| why.into())
 }
 
+/// Whether a shell, Compose, Kubernetes or a template may have replaced the text. Everybody who reads the file could sign
+/// tokens with the text itself.
+fn is_placeholder(text: &str) -> bool {
+    let is_name = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
+    let encloses = |(open, close): (&str, &str)| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close));
+    let is_between = |(open, close): (&str, &str)| {
+        text.strip_prefix(open).and_then(|rest| rest.strip_suffix(close)).is_some_and(is_name)
+    };
+    let is_variable =
+        |rest: &str| rest.bytes().take_while(|byte| byte.is_ascii_uppercase() || *byte == b'_').count() > 3;
+    text.contains("${")
+        || text.split('$').skip(1).any(is_variable)
+        || [("$(", ")"), ("{{", "}}"), ("<%", "%>"), ("#{", "}")].into_iter().any(encloses)
+        || [("$", ""), ("%", "%"), ("__", "__"), ("@", "@"), ("<", ">")].into_iter().any(is_between)
+}
+
 fn secret_line(node: &Node) -> Translated<String> {
     let text = required_text(node, "secret")?;
-    if text.contains("${") || text.starts_with("file://") {
-        return Err("`secret` looks like a variable or a file: write its value, or pass it with --env".into());
+    if is_placeholder(text) || text.starts_with("file://") {
+        return Err(
+            "`secret` looks like a variable or a file: write its value. If it is the value, give it in base64, with \
+                    `secret_base64_encoded = true`"
+                .into(),
+        );
     }
     let secret = match node.read("secret_base64_encoded", boolean) {
         Some(true) => BASE64_STANDARD.decode(text.trim()).map_err(|_| "`secret` is not valid base64: correct it")?,

@@ -8,7 +8,6 @@ use serde_json::Value;
 use super::super::lines::read_text;
 use super::super::paths::{Mounts, normalized, path_behind};
 use super::super::report::{Location, Remark};
-use super::deployment::yaml_entry;
 
 /// The directory of EMQX in its image.
 pub(super) const EMQX_DIR: &str = "/opt/emqx";
@@ -99,16 +98,15 @@ fn differ(target: &Path, one: &Path, other: &Path) -> bool {
     one != other && (inner.starts_with("etc") || inside.any(|rest| read(one, rest) != read(other, rest)))
 }
 
-/// The files with settings that a manifest of Kubernetes or the values of Helm mount. Their content is not known.
-pub(super) fn of_pod(text: &str) -> Mounts {
-    let entries = files::lines(text).map(|(_, line)| yaml_entry(line));
-    let targets = entries.filter(|(key, _)| *key == "mountPath").map(|(_, path)| path.trim_matches(['"', '\'']));
-    let settings = targets.map(PathBuf::from).filter(|target| target.extension().is_some_and(|it| it == "hocon"));
-    settings.map(|target| (target.clone(), Some(target))).collect()
-}
-
 fn remark(file: &Path, why: String) -> Remark {
     Remark::at(&Location { file: file.display().to_string(), line: 1 }, why)
+}
+
+/// Whether a file of the host replaces a program that starts or runs EMQX.
+pub(super) fn replaces_program(mounts: &Mounts) -> bool {
+    const PROGRAMS: [&str; 6] =
+        ["/bin", "/usr/bin", "/usr/local/bin", "/opt/emqx/bin", "/opt/emqx/lib", "/opt/emqx/releases"];
+    mounts.iter().any(|(target, source)| source.is_some() && PROGRAMS.iter().any(|dir| target.starts_with(dir)))
 }
 
 fn is_log(target: &Path) -> bool {

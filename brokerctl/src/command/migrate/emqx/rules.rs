@@ -7,12 +7,14 @@ use super::super::filter::{allow_filter, deny_filter, is_shared, system_level};
 use super::super::mountpoint::attribute_name;
 use super::super::report::{Location, Remark, Report};
 use super::name_patterns::NamePatterns;
-use super::subjects::{InstallationFacts, NameUse, is_loopback, subjects};
+use super::subjects::{CLAIMED_NAME, InstallationFacts, NameUse, is_loopback, subjects};
 use super::term::{Term, atom, parse};
 use crate::rules::quoted;
 
 /// brokerd reads an ACL file of up to 16 MiB.
 pub(super) const MAX_RULES: usize = 100_000;
+/// brokerd has no index for rules that select clients by an attribute.
+const MAX_RULES_WITH_CLAIMED_NAMES: usize = 1_000;
 const SYSTEM_TOPICS_NOTE: &str = "EMQX may also allow topics that begin with `$` here. In brokerd, a wildcard does not match them. \
                              If clients use `$aws/...`, add a rule such as `allow all all $aws/#` at this place of the new \
                              acl.conf, and add `$aws/#` to the earlier rules that deny `#`";
@@ -64,8 +66,9 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Needs the rules of all sources, because an early denial of `#` must cover the `$` topics of later rules.
-    pub(super) fn new<'t>(facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms> + Clone) -> Self {
+    pub(super) fn new<'t>(mut facts: InstallationFacts, sources: impl Iterator<Item = &'t Terms> + Clone) -> Self {
         let terms = sources.flatten().map(|(_, term)| term);
+        facts.has_claimed_names &= terms.clone().count() <= MAX_RULES_WITH_CLAIMED_NAMES;
         Self { patterns: NamePatterns::collect(terms.clone()), ..Self::with_dollar_levels(facts, dollar_levels(terms)) }
     }
 
@@ -106,7 +109,9 @@ impl Rules {
             }
             self.record_catch_alls(start);
             let start = self.lines.len();
-            let is_exact = self.translate(&rule);
+            // Nobody has chosen the stock rule, and without a login any client could use it.
+            let is_left_out = self.facts.has_claimed_names && is_stock_dashboard_rule(&term);
+            let is_exact = !is_left_out && self.translate(&rule);
             if !is_exact && is_stock_dashboard_rule(&term) {
                 report.note(&place, "EMQX's rule for the user `dashboard` is left out: no login proves that name");
             } else if !is_exact {
@@ -184,6 +189,10 @@ impl Rules {
             _ => NameUse::Nothing,
         };
         self.lines.iter().map(of_line).max().unwrap_or(NameUse::Nothing)
+    }
+
+    pub(super) fn uses_claimed_names(&self) -> bool {
+        self.facts.has_claimed_names && self.lines.iter().any(|line| line.contains(CLAIMED_NAME))
     }
 
     pub(super) fn uses_client_ids(&self) -> bool {
@@ -298,7 +307,13 @@ impl Rules {
             return (None, None, true);
         }
         let pattern = text.replace("${clientid}", "%c");
-        let pattern = if self.facts.has_user_names { pattern.replace("${username}", "%u") } else { pattern };
+        let pattern = if self.facts.has_user_names {
+            pattern.replace("${username}", "%u")
+        } else if self.facts.has_claimed_names {
+            pattern.replace("${username}", &format!("${{client_attrs.{CLAIMED_NAME}}}"))
+        } else {
+            pattern
+        };
         let is_pattern = !is_literal && !text.contains('%');
         let is_attribute =
             |level: &str| level.strip_prefix("${").and_then(|it| attribute_name(it.strip_suffix('}')?)).is_some();

@@ -12,6 +12,7 @@ use super::super::toml_text::toml_string;
 use super::attributes::Attribute;
 use super::authentication::Authentication;
 use super::node::Node;
+use super::subjects::CLAIMED_NAME;
 use super::values::boolean;
 
 const ATTRIBUTES: &str = "mqtt.client_attrs_init";
@@ -43,7 +44,6 @@ impl<'a> Scopes<'a> {
         let mounts_namespace = config.read(NAMESPACE, boolean) == Some(true);
         let mut scopes = Self { config, attributes: Vec::new(), mounts_namespace, tenant: None, closed: Vec::new() };
         scopes.read_attributes(logins);
-        global.add_toml_tables("client_attrs", Some(scopes.attributes.iter().map(Attribute::table).collect()));
         scopes.read_override();
         global.set_if_some("tenants", "separate_client_ids", scopes.tenant.map(|_| true));
         let includes_mountpoint = config.read("authorization.include_mountpoint", boolean);
@@ -104,6 +104,16 @@ impl<'a> Scopes<'a> {
 
     fn has_attribute(&self, name: &str) -> bool {
         self.attributes.iter().any(|it| it.name == name)
+    }
+
+    pub(super) fn can_add_claimed_name(&self) -> bool {
+        !self.has_tenants() && self.attributes.len() < MAX_ATTRIBUTES && !self.has_attribute(CLAIMED_NAME)
+    }
+
+    pub(super) fn write_attributes(&self, with_claimed_name: bool, global: &mut GlobalSettings) {
+        let claimed_name = Attribute::new(CLAIMED_NAME, "username").filter(|_| with_claimed_name);
+        let tables = self.attributes.iter().chain(&claimed_name).map(Attribute::table);
+        global.add_toml_tables("client_attrs", Some(tables.collect()));
     }
 
     pub(super) const fn has_tenants(&self) -> bool {

@@ -14,7 +14,7 @@ use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
-use super::{compose, deployment, images};
+use super::{compose, container, deployment, folding, images};
 use crate::failure::Failure;
 
 /// A file in EMQX's directory `etc`, where relative paths begin. `cluster.hocon` is elsewhere, unless it is a copy.
@@ -122,8 +122,10 @@ impl Sources<'_> {
     fn environment(&self, gaps: &mut Vec<Remark>, report: &mut Report) -> Result<Environment, Failure> {
         let mut environment = Environment::from_process();
         let (own, mut tagged_files) = (self.own_variables(gaps), Vec::new());
+        let mut has_all_variables = false;
         for file in self.env_files.iter().chain(&own) {
-            let text = deployment::without_other_services(&read(file)?);
+            let text = deployment::without_other_services(&folding::unfold(&read(file)?));
+            has_all_variables |= container::is_output_of_env(&text);
             gaps.extend(deployment::find_env_import_problems(&text, file));
             // The ports and the image of a service matter even without variables.
             let has_variables = environment.add(&text, file, gaps)? > 0;
@@ -131,10 +133,14 @@ impl Sources<'_> {
             if !tags.is_empty() && tags.iter().all(|tag| tag.version().is_some()) {
                 tagged_files.push(file.display().to_string());
             }
-            let is_useless = !has_variables && !compose::is_compose_file(&text) && tags.is_empty();
+            let shows_container = container::is_output_of_env(&text) || compose::is_compose_file(&text);
+            let is_useless = !has_variables && !shows_container && tags.is_empty();
             if is_useless && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
             }
+        }
+        if !has_all_variables {
+            gaps.extend(main_file::hidden_variables(self.supplier, self.top));
         }
         // EMQX ignores a variable that is not in its schema.
         let is_dead = |key: &str, value: &str| {
@@ -169,6 +175,11 @@ impl Sources<'_> {
                 Some(archive) => archive.config.clone().unwrap_or_default(),
                 None => read(file)?,
             };
+            if file.extension().is_some_and(|it| it == "yml" || it == "yaml") && compose::is_compose_file(&text) {
+                let why = "is a Compose file: give it in --env, and name emqx.conf here. If you have none, copy the \
+                           image's files with `docker cp emqx:/opt/emqx/etc .`";
+                return Err(Failure::Usage(format!("`{}` {why}", file.display())));
+            }
             self.refuse_emqx_4(&text, file)?;
             if *layer > Layer::Main { &mut overrides } else { &mut lower }.add(&text, file)?;
         }

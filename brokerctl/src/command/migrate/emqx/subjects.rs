@@ -8,6 +8,8 @@ use super::term::{Term, atom};
 use crate::rules::quoted;
 
 const ALL: &str = "all";
+/// The client attribute that has the user name of the CONNECT. `user` and `%u` know only names that a login proves.
+pub(super) const CLAIMED_NAME: &str = "claimed_username";
 
 /// How much depends on the user names of clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,8 @@ pub(super) enum NameUse {
 pub(super) struct InstallationFacts {
     /// Whether clients have the user names that they have in EMQX.
     pub(super) has_user_names: bool,
+    /// Whether EMQX has no login, and clients can have the attribute [`CLAIMED_NAME`].
+    pub(super) has_claimed_names: bool,
     /// Whether clients have tenants. `user NAME` in the ACL file never matches their users.
     pub(super) has_tenants: bool,
     /// Whether EMQX's security profile is `hardened`.
@@ -48,7 +52,7 @@ pub(super) fn subjects(
     };
     if let [Term::Atom(kind), Term::Atom(attribute) | Term::Text(attribute), value] = &parts[..] {
         let value = literal(value).filter(|_| kind == "client_attr" && is_attribute_name(attribute));
-        let subject = value.map(|value| format!("attribute {}", quoted(&format!("{attribute}={value}"))));
+        let subject = value.map(|value| by_attribute(attribute, value));
         return subject.map_or_else(unknown, |subject| (vec![subject], true));
     }
     let [kind, value] = &parts[..] else { return unknown() };
@@ -57,6 +61,9 @@ pub(super) fn subjects(
     };
     let exact = match (atom(kind).unwrap_or_default(), value) {
         ("user" | "username", value) if facts.has_user_names && !facts.has_tenants => by_name("user", value, patterns),
+        ("user" | "username", value) if facts.has_claimed_names => {
+            literal(value).map(|name| vec![by_attribute(CLAIMED_NAME, name)])
+        }
         ("client" | "clientid", value) => by_name("client", value, patterns),
         ("ipaddr", value) => network(value).map(|it| vec![it]),
         ("ipaddrs", Term::List(all)) => all.iter().map(network).collect(),
@@ -92,6 +99,10 @@ pub(super) fn is_loopback(term: &Term) -> bool {
 fn is_loopback_subject(subject: &str) -> bool {
     let address = subject.strip_prefix("ip ").and_then(|network| network.split('/').next()?.parse::<IpAddr>().ok());
     address.is_some_and(|address| address.to_canonical().is_loopback())
+}
+
+fn by_attribute(name: &str, value: &str) -> String {
+    format!("attribute {}", quoted(&format!("{name}={value}")))
 }
 
 /// `kind` is `user` or `client`.

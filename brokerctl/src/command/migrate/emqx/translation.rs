@@ -18,6 +18,9 @@ use super::{bans, cluster, integration, listeners, zones};
 const SESSION_OWNER_NOTE: &str =
     "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
 
+const CLAIMED_NAME_NOTE: &str = "no login proves the user names in the rules, so any client can claim one, as in EMQX. \
+                                 The rules use the attribute `claimed_username`, which is the name in the CONNECT";
+
 /// Also returns the text of the ACL file, and the number of rules, if there is such a file.
 pub(super) fn translate(
     config: &Node,
@@ -31,6 +34,7 @@ pub(super) fn translate(
     let (has_user_names, has_tenants) = (authentication.has_user_names(), scopes.has_tenants());
     let facts = InstallationFacts {
         has_user_names,
+        has_claimed_names: authentication.is_off() && scopes.can_add_claimed_name(),
         has_tenants,
         is_hardened: context.is_hardened,
         all_has_dollar_topics: context.releases.iter().all(|releases| releases.allow_dollar_topics_to_all()),
@@ -39,6 +43,12 @@ pub(super) fn translate(
     let may_lack_namespaces = files.may_lack_namespaces && scopes.may_have_namespaces(&authentication);
     let files = RuleFiles { may_lack_namespaces, ..files };
     let authorization = authorization::read(config, files, &authentication, facts, context, &mut common, &mut report);
+    let uses_claimed_names = authorization.rules.uses_claimed_names();
+    scopes.write_attributes(uses_claimed_names, &mut common);
+    if uses_claimed_names {
+        common.set("authz", "trust_username", true); // a denial must still see the name after users are added
+        report.note(config.place_of("authorization"), CLAIMED_NAME_NOTE);
+    }
     let addresses = AddressUse::find(config, &authorization.rules, files.archive);
     let reader = listeners::Reader { config, context, authentication: &authentication, scopes: &scopes, addresses };
     let mut listeners = reader.read(&mut report);

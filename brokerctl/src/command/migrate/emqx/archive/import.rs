@@ -148,6 +148,7 @@ impl Source {
         let (survey, is_hardened) = (Arc::clone(&self.survey), self.config.as_ref().is_some_and(is_hardened));
         let facts = InstallationFacts {
             has_user_names: !self.is_by_client_id,
+            has_claimed_names: false,
             has_tenants: false,
             is_hardened,
             all_has_dollar_topics: survey
