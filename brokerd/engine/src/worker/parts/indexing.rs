@@ -19,7 +19,9 @@ pub(crate) const MAX_CHANGES_PER_CLIENT: usize = 256;
 pub(crate) struct Indexing {
     /// The number of changes since the last flush.
     pub(crate) changes: usize,
-    pub(crate) postponed: VecDeque<PostponedWork>,
+    postponed: VecDeque<PostponedWork>,
+    /// How often each session is in `postponed`. That queue is too long for a search in a reconnect storm.
+    busy: HashMap<SessionHandle, usize>,
     claims: HashMap<SessionHandle, WaitingSubscribes>,
 }
 
@@ -39,6 +41,18 @@ pub(crate) enum PostponedWork {
     Deferred(SessionHandle),
 }
 
+impl PostponedWork {
+    /// The session whose later packets wait for this work.
+    pub(crate) fn session(&self) -> Option<SessionHandle> {
+        match self {
+            Self::Subscribe(progress) => Some(progress.session),
+            Self::Unsubscribe(progress) => Some(progress.session),
+            Self::Deferred(session) => Some(*session),
+            Self::Unindex(..) => None,
+        }
+    }
+}
+
 impl Indexing {
     /// Whether the index may still contain ended subscriptions.
     pub(crate) fn is_behind(&self) -> bool {
@@ -47,13 +61,7 @@ impl Indexing {
 
     /// Whether a SUBSCRIBE or UNSUBSCRIBE of this session is unfinished. Its later packets must wait.
     pub(crate) fn is_busy_with(&self, session: SessionHandle) -> bool {
-        self.is_behind()
-            && self.postponed.iter().any(|late| match late {
-                PostponedWork::Subscribe(making) => making.session == session,
-                PostponedWork::Unsubscribe(ending) => ending.session == session,
-                PostponedWork::Deferred(deferred) => *deferred == session,
-                PostponedWork::Unindex(..) => false,
-            })
+        self.busy.contains_key(&session)
     }
 
     /// Whether the session may have subscriptions whose permission has not been checked yet.
@@ -66,6 +74,9 @@ impl Indexing {
     pub(crate) fn remove_unchecked(&self, session: SessionHandle, subscriptions: &mut Vec<Granted>) {
         if let Some(waiting) = self.claims.get(&session) {
             subscriptions.retain(|granted| !waiting.new_serials.contains(&granted.serial));
+        }
+        if !self.is_busy_with(session) {
+            return;
         }
         for work in &self.postponed {
             if let PostponedWork::Subscribe(progress) = work
@@ -102,7 +113,20 @@ impl Indexing {
     }
 
     pub(crate) fn postpone(&mut self, work: PostponedWork) {
+        if let Some(session) = work.session() {
+            *self.busy.entry(session).or_default() += 1;
+        }
         self.postponed.push_back(work);
+    }
+
+    pub(crate) fn next_postponed(&mut self) -> Option<PostponedWork> {
+        let work = self.postponed.pop_front()?;
+        if let Some(session) = work.session()
+            && let Some(count @ 2..) = self.busy.remove(&session)
+        {
+            self.busy.insert(session, count - 1);
+        }
+        Some(work)
     }
 
     /// Reserves changes for this turn. Returns how many of the wanted ones may be made now.

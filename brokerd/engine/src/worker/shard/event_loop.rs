@@ -108,16 +108,16 @@ impl Shard {
     fn apply_postponed_index_changes(&mut self) {
         let mut left = MAX_CHANGES_PER_TURN;
         while left > 0
-            && let Some(late) = self.indexing.postponed.pop_front()
+            && let Some(late) = self.indexing.next_postponed()
         {
             let most = left.min(MAX_CHANGES_PER_CLIENT);
-            let (session, done) = match late {
-                PostponedWork::Subscribe(making) => (Some(making.session), self.continue_subscribe(*making, most)),
-                PostponedWork::Unsubscribe(ending) => (Some(ending.session), self.continue_unsubscribe(ending, most)),
-                PostponedWork::Unindex(slot, gone) => (None, self.continue_unindex(slot, gone, most)),
-                PostponedWork::Deferred(session) => (Some(session), left),
+            let session = late.session();
+            left -= match late {
+                PostponedWork::Subscribe(making) => self.continue_subscribe(*making, most),
+                PostponedWork::Unsubscribe(ending) => self.continue_unsubscribe(ending, most),
+                PostponedWork::Unindex(slot, gone) => self.continue_unindex(slot, gone, most),
+                PostponedWork::Deferred(_) => left,
             };
-            left -= done;
             if let Some(session) = session.filter(|session| !self.indexing.is_busy_with(*session)) {
                 self.handle_buffered(session);
             }
