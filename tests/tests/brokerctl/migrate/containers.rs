@@ -22,8 +22,12 @@ async fn migrate(config: &str, rules: &str, service: &str) -> (TempDir, CtlOutpu
 
 /// A container with its own image needs the output of `env`.
 async fn migrate_with_variables(compose: &str) -> (TempDir, CtlOutput) {
-    let files =
-        [("emqx.conf", "mqtt {}"), ("acl.conf", "{allow, all}."), ("compose.yaml", compose), ("vars", "HOSTNAME=a")];
+    let files = [
+        ("emqx.conf", "mqtt {}"),
+        ("acl.conf", "{allow, all}."),
+        ("compose.yaml", compose),
+        ("vars", "PATH=/bin\nHOSTNAME=a"),
+    ];
     let dir = directory(&files);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env vars")).await;
     (dir, migrated)

@@ -93,7 +93,7 @@ async fn services_may_have_their_own_data_with_equal_settings() {
 #[tokio::test]
 async fn mapping_confirms_the_files_of_a_script_unless_it_is_mistyped() {
     let compose = compose(&[MAIN], "    entrypoint: /start.sh");
-    let files = [("etc/base.hocon", REAL), ("emqx.vars", "HOSTNAME=a")];
+    let files = [("etc/base.hocon", REAL), ("emqx.vars", "PATH=/bin\nHOSTNAME=a")];
     let copied = "etc/emqx.conf --map-path /opt/emqx/etc=etc --env emqx.vars";
     assert_uses_real_settings(&migrate(&compose, &files, copied).await, copied);
     let stale = [("etc/base.hocon", REAL), ("copy/emqx.conf", OTHER)];
@@ -115,7 +115,7 @@ async fn settings_that_a_pod_mounts_must_be_named() {
 
 #[tokio::test]
 async fn own_image_needs_the_files_and_variables_of_its_container() {
-    let files = [("emqx.vars", "HOSTNAME=a\nEMQX_MQTT__MAX_INFLIGHT=11")];
+    let files = [("emqx.vars", "PATH=/bin\nHOSTNAME=a\nEMQX_MQTT__MAX_INFLIGHT=11")];
     let (copy, variables) = ("etc/emqx.conf --map-path /opt/emqx/etc=etc", "etc/emqx.conf --env emqx.vars");
     for image in ["build: .", "image: shop/emqx:1"] {
         let compose = compose(&[MAIN], "").replace("image: emqx", image);
@@ -152,6 +152,20 @@ async fn files_that_compose_may_choose_close_the_listeners() {
     for files in [&[("compose.yml", "")][..], &[(".env", "COMPOSE_FILE=compose.yaml:prod.yaml"), ("prod.yaml", "")]] {
         assert_closed(&migrate(&compose(&[MAIN], ""), files, "etc/emqx.conf").await, "Compose may read", files[0].0);
     }
+}
+
+#[tokio::test]
+async fn first_node_of_a_cluster_is_migrated() {
+    let variables = |node: &str| {
+        format!(
+            "    environment:\n      EMQX_NODE_NAME: emqx@{node}\n      EMQX_CLUSTER__DISCOVERY_STRATEGY: static\n      \
+             EMQX_CLUSTER__STATIC__SEEDS: '[emqx@a,emqx@b]'\n"
+        )
+    };
+    let compose = compose(&[MAIN], &format!("{}  b:\n    image: emqx\n{}", variables("a"), variables("b")));
+    let (dir, migrated) = migrate(&compose, &[], "etc/emqx.conf").await;
+    assert!(written_config(dir.path()).contains("name = \"emqx@a\""), "{migrated:?}");
+    assert!(matches!(&lost_settings(&migrated)[..], [only] if only.contains("the same secret")), "{migrated:?}");
 }
 
 #[tokio::test]

@@ -59,6 +59,9 @@ pub(super) fn read(config: &Node, global: &mut GlobalSettings, report: &mut Repo
     let bind = if address.is_some() { "" } else { ", and set `cluster.bind` to an address that they can reach" };
     let advice = format!("all nodes need the same secret: copy the file {SECRET_FILE} to the others{bind}");
     report.warn(section.place_of(key), advice);
+    if let Some(own) = own {
+        report.note(section.place_of(key), format!("this is the node {own}. Each node needs its own `node.name`"));
+    }
     true
 }
 

@@ -6,17 +6,21 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::super::report::{Location, Remark};
-use super::environment::{PREFIX, is_setting, parse_assignment};
+use super::environment::{PREFIX, is_needed, is_setting, parse_assignment};
 use super::images::{is_emqx, may_be_emqx};
 use super::yaml::{is_yaml, yaml_entry};
 
 /// Parts of keys and options that name another source of variables.
-const ENV_SOURCE_KEYWORDS: [&str; 4] = ["env_file", "env-file", "envFrom", "EnvironmentFile"];
+const ENV_SOURCE_KEYWORDS: [&str; 6] =
+    ["env_file", "env-file", "envFrom", "EnvironmentFile", "valuesFrom", "valueFiles"];
 /// Keys of a service that give it no variable, file or port.
 const HARMLESS_KEYS: [&str; 7] = ["depends_on", "deploy", "healthcheck", "labels", "logging", "restart", "ulimits"];
 const REMEDY: &str = "Save the variables of one node with `docker exec emqx env`, and give that file in --env";
 /// Unlike the variables alone, this also has the ports and the image.
 const COMPOSE_REMEDY: &str = "Give the output of `docker compose config` in --env";
+const HELM_VARIABLES: &str = "emqxConfig";
+/// Some releases of EMQX's chart leave out a variable with such a value, unless it is quoted.
+const FALSE_IN_HELM: [&str; 7] = ["false", "no", "off", "n", "0", "[]", "{}"];
 const CONTINUED: &str = "this value continues in the next line, which is not read";
 
 /// A YAML key whose value is in the lines below it.
@@ -47,10 +51,15 @@ pub(super) fn find_env_import_problems(text: &str, file: &Path) -> Vec<Remark> {
         if ["!reset", "!override"].iter().any(|tag| value.starts_with(tag)) && !HARMLESS_KEYS.contains(&key) {
             gaps.push(remark(line, "this line removes something from another file"));
         } else if let Some((name, _)) = parse_assignment(text) {
+            if is_below(HELM_VARIABLES) && is_needed(&name) && FALSE_IN_HELM.contains(&&*value.to_lowercase()) {
+                gaps.push(remark(line, "EMQX's chart may leave out this value, because it is not in quotes"));
+            }
             services.entry(service).or_default().insert(name);
             let anchors = parents.iter().filter(|parent| parent.has_anchor);
             gaps.extend(anchors.map(|parent| remark(parent.line, "YAML anchors are not followed")));
-        } else if is_below("emqxConfig") {
+        } else if text.contains(HELM_VARIABLES) && !(key == HELM_VARIABLES && matches!(value, "" | "{}")) {
+            gaps.push(remark(line, "the variables of Helm are read only from a block with one on each line"));
+        } else if is_below(HELM_VARIABLES) {
             gaps.push(remark(line, &format!("Helm makes a variable of this line, although it lacks `{PREFIX}`")));
         } else if has_yaml_alias(text) {
             gaps.push(remark(line, "YAML aliases are not followed"));
@@ -118,7 +127,23 @@ pub(super) fn without_other_services(text: &str) -> String {
             lines[service].fill("");
         }
     }
+    if !lines.iter().any(|line| has_yaml_alias(line.trim())) {
+        clear_extensions(&mut lines);
+    }
     lines.join("\n")
+}
+
+/// `docker compose config` resolves the aliases, but still prints the blocks `x-NAME` that they named.
+fn clear_extensions(lines: &mut [&str]) {
+    let mut is_extension = false;
+    for line in lines {
+        if !line.is_empty() && !line.starts_with([' ', '#', '-']) {
+            is_extension = line.starts_with("x-");
+        }
+        if is_extension {
+            *line = "";
+        }
+    }
 }
 
 /// The lines of each Compose service with EMQX's image, or else of each with its settings or files.

@@ -16,6 +16,10 @@ const MAX_KEYS: usize = 32;
 const ROOT_KEYS: [&str; 7] =
     ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
 
+/// The nodes of a cluster differ in these. The first service of a Compose file is migrated.
+const NODE_VARIABLES: [&str; 6] =
+    ["EMQX_HOST", "EMQX_NAME", "EMQX_NODE_NAME", "EMQX_NODE__DB_ROLE", "EMQX_NODE__NAME", "EMQX_NODE__ROLE"];
+
 /// Values and their places by name, because EMQX applies variables in alphabetical order.
 #[derive(Debug, Default)]
 pub(super) struct Environment(BTreeMap<String, (String, Location)>);
@@ -40,12 +44,17 @@ impl Environment {
                 if is_compose && (only_reads_variables(text) || passes_unneeded_variable(text)) {
                     continue;
                 }
-                return Err(Remark::at(&place, "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`, on one line"));
+                let why = "expected `EMQX_NAME=VALUE` or `EMQX_NAME: VALUE`. Give the output of `docker exec emqx env` \
+                           or `kubectl exec POD -- env` in --env instead";
+                return Err(Remark::at(&place, why));
             };
             // Compose needs `$${username}` to pass a placeholder on to EMQX.
             let is_escaped =
                 is_compose && ["EMQX_AUTHENTICATION", "EMQX_AUTHORIZATION"].iter().any(|it| name.starts_with(it));
             let value = if is_escaped { value.replace("$$", "$") } else { value };
+            if is_compose && NODE_VARIABLES.contains(&&*name) && seen.contains_key(&name) {
+                continue;
+            }
             if seen.insert(name.clone(), value.clone()).is_some_and(|before| before != value) {
                 return Err(Remark::at(&place, "this variable has another value above: keep the lines of one node"));
             }
@@ -104,6 +113,12 @@ impl Environment {
     }
 }
 
+/// `docker exec` always sets these two. A script may set them too.
+pub(super) fn is_output_of_env(text: &str) -> bool {
+    let has = |start: &str| text.lines().any(|line| line.starts_with(start));
+    has("HOSTNAME=") && has("PATH=/") && !text.starts_with("#!")
+}
+
 pub(super) fn is_setting(name: &str, value: &str) -> bool {
     match &keys(name)[..] {
         [] => false,
@@ -158,7 +173,7 @@ fn passes_unneeded_variable(line: &str) -> bool {
 }
 
 /// Whether the migration may use the value of a variable.
-fn is_needed(name: &str) -> bool {
+pub(super) fn is_needed(name: &str) -> bool {
     keys(name).first().is_some_and(|section| !OPERATIONAL_SECTIONS.contains(&&**section))
 }
 

@@ -221,7 +221,7 @@ impl Rules {
         });
         if is_about_users && self.facts.has_tenants {
             ": its ACL file cannot name the users of tenants"
-        } else if is_about_users && !self.facts.has_user_names {
+        } else if is_about_users && !self.facts.has_user_names && !self.facts.has_claimed_names {
             ": it knows only user names that a password proves"
         } else {
             ""

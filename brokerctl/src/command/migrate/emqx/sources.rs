@@ -7,14 +7,14 @@ use super::super::paths::{Origin, Paths};
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
-use super::environment::Environment;
+use super::environment::{Environment, is_output_of_env};
 use super::hocon::Document;
 use super::layers::{Layer, Layers, missing_mount};
 use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
-use super::{compose, container, deployment, folding, images};
+use super::{compose, deployment, folding, images};
 use crate::failure::Failure;
 
 /// A file in EMQX's directory `etc`, where relative paths begin. `cluster.hocon` is elsewhere, unless it is a copy.
@@ -125,7 +125,7 @@ impl Sources<'_> {
         let mut has_all_variables = false;
         for file in self.env_files.iter().chain(&own) {
             let text = deployment::without_other_services(&folding::unfold(&read(file)?));
-            has_all_variables |= container::is_output_of_env(&text);
+            has_all_variables |= is_output_of_env(&text);
             gaps.extend(deployment::find_env_import_problems(&text, file));
             // The ports and the image of a service matter even without variables.
             let has_variables = environment.add(&text, file, gaps)? > 0;
@@ -133,7 +133,7 @@ impl Sources<'_> {
             if !tags.is_empty() && tags.iter().all(|tag| tag.version().is_some()) {
                 tagged_files.push(file.display().to_string());
             }
-            let shows_container = container::is_output_of_env(&text) || compose::is_compose_file(&text);
+            let shows_container = is_output_of_env(&text) || compose::is_compose_file(&text);
             let is_useless = !has_variables && !shows_container && tags.is_empty();
             if is_useless && gaps.is_empty() && self.env_files.contains(file) {
                 return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
