@@ -57,17 +57,22 @@ pub(crate) struct CommitResult {
     pub(crate) deferred_ops: Vec<Op>,
 }
 
-/// Confirmations of deliveries that are stored locally but not replicated, because the node has no quorum. A refusal
-/// would make the publisher repeat a message that is not lost. The confirmations fail if the node is fenced or stops.
-pub(crate) struct UnreplicatedReceipts(pub(crate) Vec<Arc<OnDelivered>>);
+/// Confirmations of deliveries that still wait for another node. They fail if they are dropped, as when this node is fenced
+/// or stops.
+#[derive(Default)]
+pub(crate) struct WaitingReceipts(pub(crate) Vec<Arc<OnDelivered>>);
 
-impl UnreplicatedReceipts {
+impl WaitingReceipts {
     pub(crate) fn into_receipts(mut self) -> Vec<Arc<OnDelivered>> {
         std::mem::take(&mut self.0)
     }
+
+    pub(crate) fn confirm(self) {
+        drop(self.into_receipts());
+    }
 }
 
-impl Drop for UnreplicatedReceipts {
+impl Drop for WaitingReceipts {
     fn drop(&mut self) {
         self.0.iter().for_each(|receipt| receipt.fail());
     }

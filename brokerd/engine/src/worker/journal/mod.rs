@@ -22,7 +22,7 @@ use platform::hash::HashSet;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 
-use crate::worker::journal::batches::{ReadyBatch, UnreplicatedReceipts};
+use crate::worker::journal::batches::{ReadyBatch, WaitingReceipts};
 use crate::worker::journal::delay::WriteDelay;
 use crate::worker::journal::evictions::Evictions;
 use crate::worker::journal::history_writes::HistoryWrites;
@@ -43,7 +43,9 @@ pub(crate) struct Journal {
     pub(crate) replayed: HashSet<(Sid, u64)>,
     /// Confirmations for the deliveries of this turn that came from other workers or nodes.
     pub(crate) receipts: Vec<Arc<OnDelivered>>,
-    pub(crate) unreplicated: Vec<UnreplicatedReceipts>,
+    /// Deliveries that are stored locally but not replicated, because the node has no quorum. A refusal would make the
+    /// publisher repeat a message that is not lost.
+    pub(crate) unreplicated: Vec<WaitingReceipts>,
     /// Callers that wait for the answer to a batch.
     pub(crate) commit_waiters: VecDeque<(u64, oneshot::Sender<bool>)>,
     /// The numbers of the last created and the last answered batch.

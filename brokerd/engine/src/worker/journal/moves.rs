@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use brokerd_base::registry::RelayResult;
-use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
 use store::{Op, Sid};
 use tokio::sync::oneshot;
 
+use crate::worker::journal::batches::WaitingReceipts;
 use crate::worker::journal::transaction::Transaction;
 
 /// The store's result for a batch, while the messages that it refused are being relayed.
 pub(crate) struct PendingResult {
     pub(crate) number: u64,
     pub(crate) failure: Option<ReasonCode>,
-    pub(crate) receipts: Vec<Arc<OnDelivered>>,
+    pub(crate) receipts: WaitingReceipts,
     /// How many sessions still wait for their refused messages to reach the new owner.
     pub(crate) relays: usize,
     /// Transactions with refused operations, and QoS 2 receipts that were not stored. Both are completed once all messages
@@ -127,10 +127,10 @@ impl Moves {
     pub(crate) fn release_receipts(&mut self) {
         let last = self.results.back().map_or(0, |answer| answer.number);
         for answer in self.results.iter_mut().filter(|answer| answer.is_complete(last)) {
-            if answer.failure.is_some() {
-                answer.receipts.iter().for_each(|receipt| receipt.fail());
+            let receipts = std::mem::take(&mut answer.receipts);
+            if answer.failure.is_none() {
+                receipts.confirm();
             }
-            answer.receipts.clear();
         }
     }
 
@@ -158,6 +158,8 @@ impl Moves {
 
 #[cfg(test)]
 mod tests {
+    use brokerd_base::router::OnDelivered;
+
     use super::*;
 
     #[test]
@@ -165,7 +167,7 @@ mod tests {
         let (mut moves, (confirm, confirmed)) = (Moves::new(true), std::sync::mpsc::sync_channel(2));
         for number in [1, 2] {
             let confirm = confirm.clone();
-            let receipts = vec![OnDelivered::new(move |_| _ = confirm.send(number))];
+            let receipts = WaitingReceipts(vec![OnDelivered::new(move |_| _ = confirm.send(number))]);
             let (transactions, deferred_ops) = <_>::default();
             moves.push_result(PendingResult {
                 number,

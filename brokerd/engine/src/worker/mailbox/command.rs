@@ -11,7 +11,7 @@ use mqtt::message::SharedMessage;
 use store::SessionHead;
 use tokio::sync::oneshot;
 
-use crate::worker::journal::batches::UnreplicatedReceipts;
+use crate::worker::journal::batches::WaitingReceipts;
 use crate::worker::journal::moves::FinishedRelay;
 use crate::worker::mailbox::new_connections::{AcceptedSocket, ClientHandover};
 use crate::worker::parts::authorizer::Requester;
@@ -68,7 +68,7 @@ pub(crate) enum Command {
     /// Routes the rows of the outbox whose members have moved.
     Unpark,
     /// The store has these deliveries, but its replica does not.
-    AwaitReplica(UnreplicatedReceipts),
+    AwaitReplica(WaitingReceipts),
     /// The messages that the shared store refused in a batch were relayed to their new owner, or the relay failed.
     RelayEnded(FinishedRelay),
     /// The same, after other members have got the jobs that found no owner.

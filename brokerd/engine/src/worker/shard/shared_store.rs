@@ -12,7 +12,7 @@ use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
 use store::{Body, Claimed, Op, SessionHead, Sid, StoreError};
 
-use crate::worker::journal::batches::CommitResult;
+use crate::worker::journal::batches::{CommitResult, WaitingReceipts};
 use crate::worker::journal::moves::{FinishedRelay, PendingResult};
 use crate::worker::journal::records::{self, decode_delivery, encode_entry};
 use crate::worker::mailbox::command::Command;
@@ -282,7 +282,7 @@ impl Shard {
         self.journal.moves.push_result(PendingResult {
             number,
             failure,
-            receipts,
+            receipts: WaitingReceipts(receipts),
             relays,
             transactions,
             deferred_ops,

@@ -11,9 +11,7 @@ use mqtt::ReasonCode;
 use store::{Batch, Done, Op, Outcome, State, Store, StoreError};
 use tokio::sync::oneshot;
 
-use crate::worker::journal::batches::{
-    ChangeBatch, CommitResult, ReadyBatch, UnreplicatedReceipts, deduplicate_bodies,
-};
+use crate::worker::journal::batches::{ChangeBatch, CommitResult, ReadyBatch, WaitingReceipts, deduplicate_bodies};
 use crate::worker::journal::records;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
@@ -167,7 +165,7 @@ impl Shard {
             let has_moved = matches!(&result, Ok(outcome) if !outcome.fenced.is_empty());
             let receipts = if has_moved { receipts } else { Vec::new() };
             if !undecided.is_empty() {
-                boxes.get(worker).send(Command::AwaitReplica(UnreplicatedReceipts(undecided)));
+                boxes.get(worker).send(Command::AwaitReplica(WaitingReceipts(undecided)));
             }
             boxes
                 .get(worker)
@@ -179,7 +177,7 @@ impl Shard {
     pub(super) fn confirm_unreplicated(&mut self) {
         if self.turn.service != Service::Refusing && !self.journal.unreplicated.is_empty() {
             let undecided = std::mem::take(&mut self.journal.unreplicated);
-            self.journal.receipts.extend(undecided.into_iter().flat_map(UnreplicatedReceipts::into_receipts));
+            self.journal.receipts.extend(undecided.into_iter().flat_map(WaitingReceipts::into_receipts));
             self.push_noop();
             self.flush_soon();
         }
