@@ -158,3 +158,36 @@ async fn stored_session_keeps_its_exclusive_topic_after_a_restart() {
         wait_until_granted(&mut client(&node, "bob").await, "$exclusive/t", MAX_WAIT).await;
     }
 }
+
+#[tokio::test]
+async fn concurrent_subscribers_never_share_a_filter() {
+    let cluster = Cluster::start_with(3, with_exclusive).await;
+    let mut clients = Vec::new();
+    for (number, node) in cluster.nodes.iter().cycle().take(6).enumerate() {
+        clients.push(client(node, &format!("c{number}")).await.timeout(CONVERGE_TIMEOUT));
+    }
+    for round in 0..300 {
+        let packet = subscribe(Version::V5, 1, &[(&format!("$exclusive/t/{round}"), 1)]);
+        for client in &mut clients {
+            client.send(&packet).await;
+        }
+        let mut winners = 0;
+        for client in &mut clients {
+            winners += usize::from(client.expect().await == Packet::Suback(1, vec![1]));
+        }
+        assert_eq!(winners, 1, "round {round}");
+    }
+}
+
+#[tokio::test]
+async fn operator_learns_that_another_client_has_the_filter() {
+    let cluster = Cluster::start_with(2, with_exclusive).await;
+    let mut holder = client(&cluster.nodes[0], "holder").await;
+    assert_eq!(holder.subscribe("$exclusive/t", 1).await, 1);
+    for (node, id) in cluster.nodes.iter().zip(["near", "far"]) {
+        let _rival = client(node, id).await;
+        let refused = node.ctl().run(&["subscriptions", "add", id, "$exclusive/t"]).await;
+        assert!(refused.code != 0 && refused.stderr.contains("another client"), "{id}: {refused:?}");
+        node.ctl().run(&["subscriptions", "add", id, &format!("$exclusive/{id}")]).await.ok();
+    }
+}

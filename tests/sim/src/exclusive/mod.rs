@@ -121,7 +121,8 @@ impl Run {
         let former = self.home;
         let next = self.pick_node_except(&[former]);
         let third = self.pick_node_except(&[former, next]);
-        let slow = NetworkPath { delay: self.random.within(50..600), ..NetworkPath::default() };
+        // With replicas, the round trips of a move over a slower link can exceed its limit of 10 s.
+        let slow = NetworkPath { delay: self.random.within(50..400), ..NetworkPath::default() };
         match event {
             Event::Moves => {
                 for _ in 0..10 {

@@ -1,7 +1,7 @@
 //! The clients that keep asking for the holder's filters: one on each node, and one that changes nodes in the middle of
 //! its SUBSCRIBE.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use guarantees::Guarantee;
 
@@ -19,7 +19,8 @@ const MAX_PAUSE: Millis = 120;
 pub(super) struct Rivals {
     clients: Vec<Rival>,
     are_grants_allowed: bool,
-    granted: BTreeSet<&'static str>,
+    /// The first rival that has got each filter.
+    granted: BTreeMap<&'static str, String>,
 }
 
 struct Rival {
@@ -57,7 +58,7 @@ impl Rivals {
     }
 
     pub(super) fn check_all_granted(&self) -> Result<(), String> {
-        match FILTERS.iter().find(|filter| !self.granted.contains(*filter)) {
+        match FILTERS.iter().find(|filter| !self.granted.contains_key(*filter)) {
             Some(filter) => Err(format!("no rival gets {filter}, although it is free")),
             None => Ok(()),
         }
@@ -68,10 +69,13 @@ impl Rivals {
             if self.are_grants_allowed {
                 rival.node.get_or_insert(0); // it would get filters without seeing the SUBACK
             }
-            if let Some(filter) = rival.act(world, connections)
-                && self.granted.insert(filter)
-                && !self.are_grants_allowed
-            {
+            let Some(filter) = rival.act(world, connections) else { continue };
+            let is_taken = match self.granted.get(filter) {
+                Some(first) => *first != rival.name,
+                None => !self.are_grants_allowed,
+            };
+            self.granted.entry(filter).or_insert_with(|| rival.name.clone());
+            if is_taken {
                 world.observed.report(Guarantee::Exclusive, &format!("{} gets {filter}", rival.name));
             }
         }

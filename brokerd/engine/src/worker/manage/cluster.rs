@@ -196,6 +196,10 @@ impl LocalSessions for Workers {
         self.is_stopping.load(Ordering::Acquire)
     }
     fn is_awaited(&self, client_id: &Arc<str>) -> Boxed<'_, bool> {
+        if exclusive_filter(client_id).is_some() {
+            // A grant may be on its way to the worker.
+            return Box::pin(std::future::ready(self.exclusives.has_request(client_id)));
+        }
         let (worker, client_id) = (self.mailboxes.worker_of(client_id), client_id.clone());
         let ask = self.call(worker, move |shard| shard.takeovers().pending_claims().has(&client_id));
         Box::pin(async { ask.await.unwrap_or(false) }) // a worker that has ended has no clients

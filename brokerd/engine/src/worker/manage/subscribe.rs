@@ -1,12 +1,21 @@
 //! Subscriptions that operators make for a client. They are authorized, counted and stored like the client's own, and
 //! its UNSUBSCRIBE ends them.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use brokerd_access::auth::{Action, CacheView, Check, RecheckVerdict};
+use brokerd_base::registry::exclusive_key;
 use mqtt::{Qos, topic};
+use tokio::time::{Instant, sleep};
 
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
-use crate::worker::workers::Workers;
+use crate::worker::workers::{POLL_INTERVAL, Workers};
+
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
+const EXCLUSIVE_REFUSAL: &str = "another client may have this filter: see `brokerctl exclusive list`. Otherwise the \
+                                 client may not subscribe to it, or has too many subscriptions";
 
 impl Workers {
     /// The filter gets the client's mountpoint. Returns the reason if the subscription was refused, or `None` if the client has no session here.
@@ -54,8 +63,41 @@ impl Workers {
             return Some(Err("a source of permissions is empty or has not answered: see `brokerctl alarms list`"));
         }
         let decisions = (!is_undecided).then_some(decisions);
+        let key = topic::parse_exclusive(&filter).map(exclusive_key);
         let subscribe = move |shard: &mut Shard, slot| shard.subscribe_for_operator(slot, &filter, qos, decisions);
-        self.with_session(client_id, subscribe).await
+        if is_restored {
+            return self.with_session(client_id, subscribe).await;
+        }
+        let result = self.change_session(client_id, subscribe).await?;
+        let Some(key) = key else { return Some(result) };
+        while self.exclusives.is_requested(&key, client_id) {
+            sleep(POLL_INTERVAL).await; // the claim has a deadline
+        }
+        let is_granted = result.is_ok() && self.exclusives.is_subscribed(&key, client_id);
+        Some(if is_granted { Ok(()) } else { Err(EXCLUSIVE_REFUSAL) })
+    }
+
+    /// Like [`Self::with_session`], but waits for a session that is arriving. A departing one counts as gone, because
+    /// its new node would lack the change.
+    async fn change_session<T: Send + 'static>(
+        &self,
+        client_id: &str,
+        change: impl FnOnce(&mut Shard, Slot) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (worker, id) = (self.worker_of(client_id), Arc::<str>::from(client_id));
+        let is_arriving = move |shard: &mut Shard| {
+            let is_incomplete = shard.sessions().by_id(&id).is_some_and(|it| it.is_moving() && !it.is_departing);
+            is_incomplete || shard.takeovers().pending_claims().has(&id)
+        };
+        let until = Instant::now() + ARRIVAL_TIMEOUT;
+        while self.call(worker, is_arriving.clone()).await? && Instant::now() < until {
+            sleep(POLL_INTERVAL).await;
+        }
+        let change_if_settled = move |shard: &mut Shard, slot| {
+            let is_settled = shard.sessions().at(slot).is_some_and(|entry| !entry.is_moving());
+            is_settled.then(|| change(shard, slot))
+        };
+        self.with_session(client_id, change_if_settled).await?
     }
 
     /// Returns whether there was such a subscription, or `None` if the client has no session here.
@@ -64,6 +106,6 @@ impl Workers {
             return None;
         }
         let unsubscribe = move |shard: &mut Shard, slot| shard.unsubscribe_for_operator(slot, &filter);
-        self.with_session(client_id, unsubscribe).await
+        self.change_session(client_id, unsubscribe).await
     }
 }

@@ -43,7 +43,7 @@ const CAUSES: [(EndCause, &str, &str); 16] = [
     (EndCause::NotAuthorized, "not_authorized", "the client lacked a permission, or its login has ended"),
     (EndCause::Banned, "banned", "the client was banned"),
     (EndCause::ShuttingDown, "server_shutting_down", "its node or listener was stopped"),
-    (EndCause::Busy, "server_busy", "its node was overloaded"),
+    (EndCause::Busy, "server_busy", "its node was overloaded, suspended, or without a majority"),
     (EndCause::QuotaExceeded, "quota_exceeded", "a queue, the store or a limit had no room"),
     (EndCause::InternalError, "internal_error", "the node closed the connection"),
     (EndCause::NodeFailed, "node_failed", "its node failed"),

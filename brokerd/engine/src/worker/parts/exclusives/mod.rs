@@ -205,6 +205,10 @@ impl ExclusiveFilters {
         loser
     }
 
+    pub(crate) fn has_request(&self, key: &str) -> bool {
+        self.0.lock().row(key).is_some_and(|row| row.subscribers.iter().any(|one| one.state == State::Requested))
+    }
+
     pub(crate) fn is_requested(&self, key: &str, client_id: &str) -> bool {
         self.0.lock().subscriber(key, client_id).is_some_and(|own| own.state == State::Requested)
     }

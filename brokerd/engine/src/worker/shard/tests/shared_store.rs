@@ -138,3 +138,51 @@ fn next_owner_waits_until_an_ended_session_has_left_the_store() {
     assert!(node.runtime.block_on(store.scan_sessions(None, 1, false)).unwrap().items.is_empty());
     node.wait_until("the id is released", || registry.1.load(Ordering::Relaxed) == 1);
 }
+
+/// A registry whose relays never end, as if the new owner were still loading the session.
+struct SlowOwner(Arc<dyn ClusterRegistry>);
+
+impl ClusterRegistry for SlowOwner {
+    fn claim(&self, claim: registry::Claim) -> Boxed<'_, Result<Grant, Refusal>> {
+        self.0.claim(claim)
+    }
+    fn release(&self, _: &Arc<str>, _: Epoch) {}
+    fn relay_with_result(&self, _: Relayed) -> Boxed<'_, RelayResult> {
+        Box::pin(std::future::pending())
+    }
+}
+
+#[test]
+fn stop_refuses_a_peers_message_whose_relay_has_not_ended() {
+    let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
+    let registry = Arc::new(SlowOwner(standalone()));
+    let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), registry, Some(store.clone()));
+    node.client(Connect { client_id: "panel", ..Connect::persistent(V5) }).subscribe("t", 1);
+    node.wait_until("away", || node.session_counts() == (1, 0));
+    let claim = Claim { client_id: "panel".into(), epoch: u64::MAX, node: "other".into(), is_clean: false, held: None };
+    node.runtime.block_on(store.claim(claim)).unwrap();
+    let (answer, answered) = std::sync::mpsc::sync_channel(1);
+    node.call(node.worker_of("panel"), move |shard| {
+        let mut message = Message::new("t", &[], b"x");
+        message.qos = Q1;
+        shard.begin_turn();
+        shard.deliver_local(&Arc::new(message), &shard.local_subscribers("t"), None, true);
+        let receipt = brokerd_base::router::OnDelivered::new(move |outcome| answer.send(outcome).unwrap());
+        shard.confirm_after_commit(Some(receipt));
+    });
+    node.wait_until("the relay has begun", || node.metric(Counter::MessagesRelayed) == 1);
+    drop(node);
+    assert!(answered.recv_timeout(Duration::from_secs(10)).unwrap().is_refusal());
+}
+
+/// The session's new node would never learn of the change.
+#[test]
+fn operator_cannot_unsubscribe_a_session_that_has_left() {
+    let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
+    let node = Node::with_store(store);
+    node.client(Connect { client_id: "panel", ..Connect::persistent(V5) }).subscribe("t", 1);
+    let loss = Loss { epoch: Epoch(u64::MAX), ..Loss::default() };
+    node.call(node.worker_of("panel"), move |shard| shard.handle_superseded("panel", loss, oneshot::channel().0));
+    assert!(node.with_entry("panel", |_| ()).is_some());
+    assert_eq!(node.runtime.block_on(node.workers.unsubscribe("panel", "t".to_owned())), None);
+}
