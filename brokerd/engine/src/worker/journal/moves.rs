@@ -134,6 +134,12 @@ impl Moves {
         }
     }
 
+    /// The receipts that still wait for a relay, when the worker ends.
+    pub(crate) fn take_receipts(&mut self) -> WaitingReceipts {
+        let receipts = self.results.iter_mut().flat_map(|answer| std::mem::take(&mut answer.receipts).into_receipts());
+        WaitingReceipts(receipts.collect())
+    }
+
     /// The next complete result, in the order of batches.
     pub(crate) fn pop_result(&mut self) -> Option<PendingResult> {
         let last = self.results.back()?.number;

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::worker::handle::LentShard;
-use crate::worker::journal::batches::CommitResult;
+use crate::worker::journal::batches::{CommitResult, WaitingReceipts};
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::unparker::Unparker;
@@ -49,6 +49,11 @@ pub(crate) enum Mail {
     Call(Box<dyn FnOnce(&mut Shard) + Send>),
     /// Disconnects all clients, then notifies the sender.
     Shutdown(oneshot::Sender<()>),
+    /// Deliveries that a worker has not completed before its end. They stay unanswered, like all later mail, so that their
+    /// senders pass them to the sessions' new nodes. A refusal would reach the publishers.
+    Unfinished {
+        _receipts: WaitingReceipts,
+    },
 }
 
 #[derive(Default)]

@@ -234,6 +234,7 @@ impl Shard {
             Mail::Superseded(client_id, loss, done) => self.handle_superseded(&client_id, loss, done),
             Mail::Command(command) => self.execute(*command),
             Mail::Call(call) => call(self),
+            Mail::Unfinished { .. } => {}
             Mail::Task(_) | Mail::Shutdown(_) => {} // `start::mail_loop` handles these, because they need the runtime
         }
     }

@@ -360,6 +360,10 @@ pub(super) fn end_relay(shard: &mut Shard, relay: FinishedRelay) {
     handover::send(shard, Handover { receipt, ..Handover::new(StoredJobs::Nowhere, jobs) });
 }
 
+pub(crate) fn abandon_relays(shard: &mut Shard) -> WaitingReceipts {
+    shard.journal.moves.take_receipts()
+}
+
 pub(super) fn confirm_relay(shard: &mut Shard, batch: u64, is_done: bool) {
     shard.begin_turn();
     shard.journal.moves.finish_relay(batch, is_done);

@@ -32,6 +32,7 @@ use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::restore::Restored;
+use crate::worker::shard::shared_store::abandon_relays;
 use crate::worker::shard::{Shard, clean_wills, sources, will_rows};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
@@ -311,6 +312,7 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
                 if let Some(store) = &shared.store {
                     shared.last_deletions.add(store, sources::take_last_deletions(&mut shard.borrow_mut()));
                 }
+                mailbox.post(Mail::Unfinished { _receipts: abandon_relays(&mut shard.borrow_mut()) });
             }
             let _ = done.send(());
             if is_second {

@@ -153,7 +153,7 @@ impl ClusterRegistry for SlowOwner {
 }
 
 #[test]
-fn stop_refuses_a_peers_message_whose_relay_has_not_ended() {
+fn stop_leaves_a_message_unanswered_whose_relay_has_not_ended() {
     let store = Arc::new(Store::embedded(store::shared_memory(), Settings::default()).unwrap());
     let registry = Arc::new(SlowOwner(standalone()));
     let node = Node::with_dependencies(&[], |_| Arc::new(StandaloneForward), registry, Some(store.clone()));
@@ -167,12 +167,14 @@ fn stop_refuses_a_peers_message_whose_relay_has_not_ended() {
         message.qos = Q1;
         shard.begin_turn();
         shard.deliver_local(&Arc::new(message), &shard.local_subscribers("t"), None, true);
-        let receipt = brokerd_base::router::OnDelivered::new(move |outcome| answer.send(outcome).unwrap());
+        let receipt = brokerd_base::router::OnDelivered::new(move |outcome| _ = answer.send(outcome));
         shard.confirm_after_commit(Some(receipt));
     });
     node.wait_until("the relay has begun", || node.metric(Counter::MessagesRelayed) == 1);
+    // A node keeps its mailboxes until its links are closed.
+    let _workers = node.workers.clone();
     drop(node);
-    assert!(answered.recv_timeout(Duration::from_secs(10)).unwrap().is_refusal());
+    assert_eq!(answered.try_recv(), Err(std::sync::mpsc::TryRecvError::Empty));
 }
 
 /// The session's new node would never learn of the change.
