@@ -241,3 +241,9 @@ fn planned_work_with_a_database_loses_nothing() {
 fn exclusive_subscription_stays_with_its_session() {
     assert_guarantees(StoryFamily::Exclusive, 1..6);
 }
+
+/// A rival asks just after the registrar has met the holder's node again, before that node's routes arrive.
+#[test]
+fn exclusive_subscription_outlasts_the_return_of_a_link() {
+    assert_guarantees(StoryFamily::Exclusive, 126..127);
+}

@@ -85,7 +85,7 @@ pub trait Peers: Send + Sync {
         false
     }
     /// The peers with a subscription to exactly this filter, including failed ones whose sessions await a new node. Also
-    /// the peers that are down only for this node, because their routes are not known.
+    /// the peers whose routes are not known, because they are down only for this node or have just connected.
     #[doc(hidden)]
     fn possible_subscribers(&self, _filter: &str) -> Vec<String> {
         Vec::new()

@@ -185,6 +185,10 @@ fn may_have_subscriber(core: &Core, peer: &Peer, has_route: bool) -> bool {
     if down_since.is_some() && core.is_reached_by_others(&peer.name, generation) {
         return true;
     }
+    // Its routes are from before this link.
+    if peer.is_linked() && !peer.lease.lock().has_begun() {
+        return true;
+    }
     // A failed peer counts as up until its failover has ended.
     let is_up = core.hot.up_peers().contains(peer.slot);
     let may_be_restarting = core.hot.peers_expected_back().contains(peer.slot)

@@ -60,6 +60,11 @@ impl Lease {
         self.length
     }
 
+    /// Whether the peer's rows have arrived in this session. The lease may have run out since.
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.until.is_some()
+    }
+
     /// Creates a request. The next one follows after `longest` at most.
     pub(crate) fn request(&mut self, now: Instant, longest: Duration) -> LeaseRequest {
         // A busy peer that has added a grace to the lease needs no reminder yet.
