@@ -174,7 +174,12 @@ async fn merge_beside_a_stopped_node(filter: &str) {
     publish(sender, "orders", 1..2).await;
     sender.terminate().await;
     let mut device = resume(new, "device").await.timeout(2 * MAX_WAIT);
-    device.subscribe(filter, 1).await;
+    // The first node keeps an exclusive filter for a moment, because it may be restarting.
+    eventually(MAX_WAIT, "the subscription is granted", async || match device.subscribe(filter, 1).await {
+        1 => Ok(()),
+        code => Err(format!("the reason code is {code:#x}")),
+    })
+    .await;
     old.restart().await;
     assert_eq!(device.receive().await.text(), "0");
     publish(new, "orders", 2..3).await;
