@@ -56,14 +56,26 @@ pub(super) async fn publish(client: &mut Raw, numbers: std::ops::Range<u32>) {
 }
 
 pub(super) async fn assert_queued(cluster: &Cluster, node: usize, client: &str, count: usize) {
+    assert_queued_with_rerouted(cluster, node, client, count, 0..0).await;
+}
+
+/// Newer jobs of a shared group may overtake the `rerouted` ones: see "Order" in `docs/reference/messages.md`.
+pub(super) async fn assert_queued_with_rerouted(
+    cluster: &Cluster,
+    node: usize,
+    client: &str,
+    count: usize,
+    rerouted: std::ops::Range<usize>,
+) {
     let connect = Connect::v5(client).persistent();
     let (back, connack) = Raw::connect_with_ack(cluster.nodes[node].mqtt(), &connect).await;
     assert!(connack.session_present, "`{client}` has its session");
     let mut back = back.timeout(FAILOVER_TIMEOUT);
-    let mut streams: BTreeMap<(String, u8), Vec<usize>> = BTreeMap::new();
+    let mut streams: BTreeMap<(String, u8, bool), Vec<usize>> = BTreeMap::new();
     for _ in 0..count {
         let message = back.receive().await;
-        streams.entry((message.topic.clone(), message.qos)).or_default().push(message.text().parse().unwrap());
+        let number = message.text().parse().unwrap();
+        streams.entry((message.topic.clone(), message.qos, rerouted.contains(&number))).or_default().push(number);
     }
     assert!(streams.values().all(|numbers| numbers.is_sorted()), "`{client}` got them out of order: {streams:?}");
     assert_eq!(streams.into_values().flatten().collect::<BTreeSet<_>>(), (0..count).collect(), "`{client}`");

@@ -8,7 +8,8 @@ use tests::read::Packet;
 use tests::wait::eventually;
 
 use super::lost_node::{
-    FAILOVER_TIMEOUT, assert_queued, offline_session, publish, start, start_with_down_after, wait_for_replicas,
+    FAILOVER_TIMEOUT, assert_queued, assert_queued_with_rerouted, offline_session, publish, start,
+    start_with_down_after, wait_for_replicas,
 };
 
 async fn connect(cluster: &Cluster, node: usize, connect: &Connect) -> Raw {
@@ -42,7 +43,8 @@ async fn sole_group_member_keeps_jobs_in_failover() {
         assert!(matches!(pump.expect().await, Packet::Pubrec(_, 0)));
     }
     publish(&mut pump, 10..20).await;
-    assert_queued(&cluster, survivor, "worker", 20).await;
+    // Job 10 may also go to the dead node, before that counts as down.
+    assert_queued_with_rerouted(&cluster, survivor, "worker", 20, 0..11).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
