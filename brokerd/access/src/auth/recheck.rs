@@ -117,9 +117,13 @@ impl Policy {
     /// Whether a rule may depend on attributes or a tenant that this node does not know.
     fn unknown_attribute_may_allow(&self, check: &Check<'_>) -> bool {
         let is_uncertain = |acl: &Acl| acl.uses_attributes || acl.uses_tenant && may_lack_tenant(check);
-        may_lack_attributes(check)
-            && (self.acl.as_deref().is_some_and(is_uncertain)
-                || self.permissions_of(check).is_some_and(|rights| rights.acls().any(is_uncertain)))
+        may_lack_attributes(check) && self.has_acl_where(check, is_uncertain)
+    }
+
+    /// Searches the ACL file and the client's rules in the user database.
+    fn has_acl_where(&self, check: &Check<'_>, is_wanted: impl Fn(&Acl) -> bool) -> bool {
+        self.acl.as_deref().is_some_and(&is_wanted)
+            || self.permissions_of(check).is_some_and(|rights| rights.acls().any(is_wanted))
     }
 
     /// Whether this node does not know the client's login, and the user's tokens from before `at` are revoked. `at` is in
@@ -176,15 +180,29 @@ impl Policy {
             }
             _ => false,
         };
-        // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
-        let may_lack_login = match check.action {
+        self.may_lack_external_login(check) && may_be_granted()
+            || !matches!(decided, Decision::System) && self.unknown_attribute_may_allow(check)
+    }
+
+    /// Whether a new subscription may be forbidden by the `acl`, groups or attributes of a login that this node does not know.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unknown_login_may_deny(&self, check: &Check<'_>) -> bool {
+        if check.identity.principal.is_bridge() {
+            return false;
+        }
+        let may_deny = |acl: &Acl| acl.denies_by_attribute || acl.denies_by_tenant && may_lack_tenant(check);
+        self.may_lack_external_login(check) || may_lack_attributes(check) && self.has_acl_where(check, may_deny)
+    }
+
+    fn may_lack_external_login(&self, check: &Check<'_>) -> bool {
+        match check.action {
+            // A local user may have logged in with a token too. Its subscriptions are checked when it returns.
             Action::Subscribe(_) if check.identity.principal.name().is_some() => {
                 self.has_external_logins && check.identity.known_login().is_none()
             }
             _ => self.is_login_unknown(check.identity),
-        };
-        may_lack_login && may_be_granted()
-            || !matches!(decided, Decision::System) && self.unknown_attribute_may_allow(check)
+        }
     }
 
     fn group_may_allow(&self, check: &Check<'_>) -> bool {

@@ -160,6 +160,29 @@ async fn backends_give_and_get_attributes() {
     assert_eq!(client.receive().await.topic, "open");
 }
 
+/// A stored session lacks the `acl` and the attributes of its login.
+#[tokio::test]
+async fn operator_adds_no_subscription_that_a_forgotten_login_may_forbid() {
+    let tokens = Tokens::default();
+    let files = AuthFiles::new(&[], "deny attribute claimed=c subscribe secret\nallow all all #\n");
+    let with_rules = |options: NodeOptions| options.set("auth.acl_file", &files.rules().display().to_string());
+    let by_token = (tokens.configure(single()), with_token(&tokens, "c", &json!({ "acl": { "sub": ["open"] } })));
+    let by_attribute = (single().set("client_attrs", "[{ name = 'claimed', from = 'clientid' }]"), Connect::v5("c"));
+    for (options, connect) in [by_token, by_attribute] {
+        let mut node = Node::start(with_rules(options).set("persistence.backend", "disk")).await;
+        let connect = connect.persistent();
+        let add = async |node: &Node, filter| node.ctl().run(&["subscriptions", "add", "c", filter, "1"]).await;
+        Raw::connect(node.mqtt(), &connect).await.disconnect().await;
+        assert_eq!(add(&node, "secret").await.code, 1);
+        node.terminate().await;
+        node.restart().await;
+        let refused = add(&node, "secret").await;
+        assert!(refused.code == 1 && refused.stderr.contains("after the client has connected"), "{refused:?}");
+        Raw::connect(node.mqtt(), &connect).await.disconnect().await;
+        assert_eq!((add(&node, "secret").await.code, add(&node, "open").await.code), (1, 0));
+    }
+}
+
 #[tokio::test]
 async fn rules_with_attributes_outlast_a_restart() {
     let (tokens, files) =

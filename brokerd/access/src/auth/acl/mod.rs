@@ -103,6 +103,9 @@ pub(super) struct Acl {
     pub(super) is_blank: bool,
     pub(super) uses_attributes: bool,
     pub(super) uses_tenant: bool,
+    /// Whether a rule denies something only to the clients with an attribute.
+    pub(super) denies_by_attribute: bool,
+    pub(super) denies_by_tenant: bool,
     pub(super) user_deny_line: Option<usize>,
     /// The first line that denies what an earlier line allows, and that earlier line.
     pub(super) shadowed_deny: Option<(usize, usize)>,
@@ -130,6 +133,8 @@ impl Acl {
             matches!(rule.selector, ClientSelector::Attribute(_)) || rule.patterns.iter().any(Pattern::uses_attributes);
         self.uses_tenant |=
             matches!(rule.selector, ClientSelector::Tenant(_)) || rule.patterns.iter().any(Pattern::uses_tenant);
+        self.denies_by_attribute |= !rule.allows() && matches!(rule.selector, ClientSelector::Attribute(_));
+        self.denies_by_tenant |= !rule.allows() && matches!(rule.selector, ClientSelector::Tenant(_));
         self.rules.push(rule);
         list.push(place, &self.rules);
     }

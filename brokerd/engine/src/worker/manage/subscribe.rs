@@ -16,6 +16,9 @@ use crate::worker::workers::{POLL_INTERVAL, Workers};
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 const EXCLUSIVE_REFUSAL: &str = "another client may have this filter: see `brokerctl exclusive list`. Otherwise the \
                                  client may not subscribe to it, or has too many subscriptions";
+/// A forbidden subscription would get messages until its client returns, and they could displace permitted ones.
+const UNKNOWN_LOGIN_REFUSAL: &str = "the permissions of the client's login are not known, because its session has moved \
+                                     or its node has restarted: try again after the client has connected";
 
 impl Workers {
     /// The filter gets the client's mountpoint. Returns the reason if the subscription was refused, or `None` if the client has no session here.
@@ -54,6 +57,9 @@ impl Workers {
         }
         let action = Action::Subscribe(topic::parse_exclusive(&filter).unwrap_or(&filter));
         let check = Check { qos: qos.min(max_qos) as u8, ..Check::new(client_id, &identity, action) };
+        if !is_restored && rules.unknown_login_may_deny(&check) {
+            return Some(Err(UNKNOWN_LOGIN_REFUSAL));
+        }
         let decisions = rules.ask_about(&check, client).await;
         let is_undecided = matches!(
             rules.recheck(&check, CacheView::any(&decisions)),
