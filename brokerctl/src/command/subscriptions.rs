@@ -1,5 +1,6 @@
 use clap::Subcommand;
 use proto::admin::SubscribeOrder;
+use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::lists::SUBSCRIPTIONS;
 
@@ -25,7 +26,8 @@ pub(crate) enum Subscriptions {
     /// Subscribe a client to a topic filter, on any node
     ///
     /// This works as if the client had subscribed itself: access rules apply, and the client can
-    /// unsubscribe.
+    /// unsubscribe. A token, a backend or an attribute may restrict a login. Once such a session
+    /// has moved or its node has restarted, the command fails until the client has connected.
     #[command(after_help = "Example:
   brokerctl subscriptions add sensor-17 'commands/sensor-17/#' 1")]
     Add {
@@ -112,6 +114,14 @@ pub(super) async fn send_change(
     let gathered = session.ask_cluster(question).await?;
     let nodes = gathered.changed_nodes()?;
     if nodes.is_empty() {
+        // The node of a moving session says why it has changed nothing.
+        for (node, answer) in &gathered.answers {
+            if let Answer::Ordered(ordered) = answer
+                && !ordered.why.is_empty()
+            {
+                return Err(Failure::Failed(format!("`{node}`: {}", ordered.why)));
+            }
+        }
         return Err(gathered.not_found(missing));
     }
     let (client_id, topic, (what, word)) = (&order.client_id, &order.topic, done);

@@ -1,7 +1,9 @@
 //! Connects the crates of brokerd. Unstable: any release may change or remove these items.
 
 pub use crate::worker::manage::bridges::{ReadAhead, read_ahead, remove_read_ahead};
-pub use crate::worker::manage::client_details::{ClientDetails, client_details, connection_events};
+pub use crate::worker::manage::client_details::{
+    ClientDetails, client_details, connection_events, has_client, may_lack_sessions,
+};
 pub use crate::worker::manage::client_queue::{
     Purged, QueueError, QueueListing, QueuePage, QueuedMessage, list_queue, purge_queue,
 };

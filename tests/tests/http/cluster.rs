@@ -2,7 +2,8 @@
 
 use serde_json::json;
 use tests::api::Api;
-use tests::cluster::Cluster;
+use tests::cluster::{Cluster, wait_for_states};
+use tests::node::Node;
 use tests::packet::Connect;
 use tests::raw::Raw;
 use tests::wait::{MAX_WAIT, eventually};
@@ -54,6 +55,38 @@ async fn silent_member_fails_the_list() {
     .await;
     assert_eq!(api.call("DELETE", "/api/v5/clients/b", None).await.status, 204);
     client.expect_close().await;
+}
+
+/// Without a majority, the failover cannot end.
+#[tokio::test]
+async fn session_that_awaits_a_failover_is_not_reported_as_missing() {
+    let doors = Logins::new();
+    let mut cluster = Cluster::start_with(3, |options| {
+        let options = options.set("persistence.backend", "disk").set("persistence.replicas", "1");
+        doors.enable_http(options).set("cluster.down_after", "1s")
+    })
+    .await;
+    Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("pump").persistent()).await.disconnect().await;
+    let api = api_as(&cluster.nodes[0], "administrator");
+    assert_eq!(api.get("/api/v5/clients/nobody").await.status, 404);
+    cluster.nodes[1..].iter_mut().for_each(Node::kill9);
+    eventually(3 * MAX_WAIT, "the node has no majority", async || {
+        let alarms = cluster.nodes[0].ctl().run(&["alarms", "list"]).await.stdout;
+        if alarms.contains("no_quorum") { Ok(()) } else { Err(alarms) }
+    })
+    .await;
+    wait_for_states(&cluster.nodes[0], &[("n2", "down"), ("n3", "down")]).await;
+    for (method, path, body) in [
+        ("GET", "", None),
+        ("DELETE", "", None),
+        ("GET", "/subscriptions", None),
+        ("GET", "/mqueue_messages", None),
+        ("POST", "/subscribe", Some(json!({ "topic": "t" }))),
+        ("POST", "/unsubscribe", Some(json!({ "topic": "t" }))),
+    ] {
+        let reply = api.call(method, &format!("/api/v5/clients/pump{path}"), body).await;
+        assert_eq!((reply.status, reply.code()), (503, "SERVICE_UNAVAILABLE"), "{method} {path}: {reply:?}");
+    }
 }
 
 #[tokio::test]

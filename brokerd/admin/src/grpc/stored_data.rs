@@ -44,10 +44,7 @@ impl StoredData {
             },
             Question::SessionDelete(client_id) => self.delete(&client_id).await,
             Question::Subscribe(order) => self.subscribe(order).await,
-            Question::Unsubscribe(order) => {
-                let is_found = self.workers.unsubscribe(&order.client_id, order.topic).await == Some(true);
-                single_page(Answer::Ordered(wire::Ordered { is_found, why: String::new() }))
-            }
+            Question::Unsubscribe(order) => self.unsubscribe(order).await,
             Question::Export(export) => self.export(export, tables).await,
             _ => refusal("invalid request for stored data"),
         }
@@ -101,8 +98,23 @@ impl StoredData {
 
     async fn subscribe(&self, order: wire::SubscribeOrder) -> NodeAnswer {
         let qos = u8::try_from(order.qos).unwrap_or(u8::MAX);
-        let done = self.workers.subscribe(&order.client_id, order.topic, qos).await;
-        command_result(done.is_some(), done.and_then(Result::err))
+        match self.workers.subscribe(&order.client_id, order.topic, qos).await {
+            Some(result) => command_result(true, result.err()),
+            None => self.unchanged_session(&order.client_id).await,
+        }
+    }
+
+    async fn unsubscribe(&self, order: wire::SubscribeOrder) -> NodeAnswer {
+        match self.workers.unsubscribe(&order.client_id, order.topic).await {
+            Some(is_found) => command_result(is_found, None::<&str>),
+            None => self.unchanged_session(&order.client_id).await,
+        }
+    }
+
+    /// A moving session counts as not found, because its other node may make the change.
+    async fn unchanged_session(&self, client_id: &str) -> NodeAnswer {
+        let is_moving = brokerd_engine::internal::has_client(&self.workers, client_id).await;
+        command_result(false, is_moving.then_some("the session is moving to another node: try again"))
     }
 
     async fn delete(&self, client_id: &str) -> NodeAnswer {

@@ -9,7 +9,7 @@ use proto::admin::query_request::Question;
 use proto::admin::{QueryQueuePage, QueryQueued};
 use serde_json::{Value, json};
 
-use super::clients::{client_not_found, find};
+use super::clients::find;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::node::Node;
@@ -84,7 +84,7 @@ fn row(message: &QueryQueued, encoding: Encoding) -> Result<Value, ApiError> {
 }
 
 async fn ask_owner(node: &Node, client_id: &str, question: Question) -> Result<Reply, ApiError> {
-    let (owner, _) = find(node, client_id).await?.ok_or_else(|| client_not_found(client_id))?;
+    let (owner, _) = find(node, client_id).await?;
     let unavailable = |why| ApiError::unavailable("SERVICE_UNAVAILABLE", format!("`{owner}`: {why}"));
     node.asker.query(&owner, question).await.map_err(unavailable)
 }

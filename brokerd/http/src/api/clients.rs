@@ -121,21 +121,29 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     node.list(&asked, Question::Clients, wanted, |client: &Client, of| to_json(client, of, fields.as_deref())).await
 }
 
-pub(super) fn client_not_found(client_id: &str) -> ApiError {
+/// The error for a client that no node has reported.
+pub(super) async fn client_not_found(node: &Node, client_id: &str) -> ApiError {
+    if brokerd_engine::internal::may_lack_sessions(&node.workers).await {
+        let why = format!("the session of `{}` may be in a store that no node has loaded", excerpt(client_id));
+        return ApiError::unavailable("SERVICE_UNAVAILABLE", format!("{why}: try again, and see the alarms"));
+    }
     ApiError::not_found("CLIENTID_NOT_FOUND", format!("no node has a client `{}`", excerpt(client_id)))
 }
 
 /// A client and its node. Two nodes may list a client that is moving. The connected session then wins, or else the
 /// higher epoch.
-pub(super) async fn find(node: &Node, client_id: &str) -> Result<Option<(String, Client)>, ApiError> {
+pub(super) async fn find(node: &Node, client_id: &str) -> Result<(String, Client), ApiError> {
     let question = Question::Clients(ListQuestion { only: Some(client_id.to_owned()), ..ListQuestion::default() });
     let found = node.rows::<Client>(question, Target::All).await?;
-    Ok(found.into_iter().max_by_key(|(_, client)| (client.connected, client.epoch)))
+    match found.into_iter().max_by_key(|(_, client)| (client.connected, client.epoch)) {
+        Some(owner) => Ok(owner),
+        None => Err(client_not_found(node, client_id).await),
+    }
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let fields = fields(call)?;
-    let (of, client) = find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
+    let (of, client) = find(node, call.path_arg()).await?;
     Ok(answer::ok(&to_json(&client, &of, fields.as_deref())))
 }
 
@@ -155,7 +163,7 @@ async fn kick_client(node: &Node, client_id: &str) -> Result<bool, ApiError> {
 
 pub(super) async fn kick(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let is_found = kick_client(node, call.path_arg()).await?;
-    if is_found { Ok(answer::no_content()) } else { Err(client_not_found(call.path_arg())) }
+    if is_found { Ok(answer::no_content()) } else { Err(client_not_found(node, call.path_arg()).await) }
 }
 
 pub(super) async fn kick_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -58,7 +58,7 @@ pub(super) async fn subscribe(node: &Node, call: &Call) -> Result<Answer, ApiErr
 pub(super) async fn subscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let wishes: Vec<SubscribeBody> = check_count(call.json()?)?;
     wishes.iter().try_for_each(SubscribeBody::check)?;
-    find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
+    find(node, call.path_arg()).await?;
     let (mut done, mut failed) = (Vec::new(), Vec::new());
     for wish in wishes {
         match wish.execute(node, call.path_arg()).await {
@@ -96,7 +96,7 @@ pub(super) async fn unsubscribe(node: &Node, call: &Call) -> Result<Answer, ApiE
 
 pub(super) async fn unsubscribe_many(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let unwanted: Vec<UnsubscribeBody> = check_count(call.json()?)?;
-    find(node, call.path_arg()).await?.ok_or_else(|| client_not_found(call.path_arg()))?;
+    find(node, call.path_arg()).await?;
     for UnsubscribeBody { topic, .. } in unwanted {
         unsubscribe_one(node, call.path_arg(), topic).await?;
     }
@@ -108,20 +108,24 @@ async fn unsubscribe_one(node: &Node, client_id: &str, topic: String) -> Result<
     match execute(node, client_id, Question::Unsubscribe(order)).await {
         // A missing subscription is a success. Only a missing client is an error.
         Err(refusal) if refusal.status == StatusCode::NOT_FOUND => {
-            let client = find(node, client_id).await?;
-            client.map(|_| answer::no_content()).ok_or(refusal)
+            find(node, client_id).await.map(|_| answer::no_content())
         }
         done => done.map(|_| answer::no_content()),
     }
 }
 
 async fn execute(node: &Node, client_id: &str, question: Question) -> Result<String, ApiError> {
+    let mut moving = None;
     for (of, said) in node.command(question, Target::All)?.all().await? {
         match said {
             Reply::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(of),
             Reply::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad_request(ordered.why)),
+            Reply::Ordered(ordered) if !ordered.why.is_empty() => moving = Some(ordered.why),
             _ => {}
         }
     }
-    Err(client_not_found(client_id))
+    match moving {
+        Some(why) => Err(ApiError::unavailable("SERVICE_UNAVAILABLE", why)),
+        None => Err(client_not_found(node, client_id).await),
+    }
 }

@@ -132,7 +132,7 @@ pub(super) async fn for_client(node: &Node, call: &Call) -> Result<Answer, ApiEr
         is_found |= matches!(&said, Reply::Subscriptions(subscriptions) if subscriptions.found);
         rows.extend(Subscription::of(said).iter().filter_map(|it| serde_json::to_value(row(it, &of)).ok()));
     }
-    if is_found { Ok(answer::ok(&rows)) } else { Err(client_not_found(call.path_arg())) }
+    if is_found { Ok(answer::ok(&rows)) } else { Err(client_not_found(node, call.path_arg()).await) }
 }
 
 #[derive(Serialize)]

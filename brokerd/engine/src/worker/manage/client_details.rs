@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::Service;
+
 use crate::worker::manage::by_client_id::IndexedRow;
 use crate::worker::parts::connection_log::ConnectionEvent;
 use crate::worker::sessions::drops::Drops;
@@ -39,6 +41,17 @@ pub async fn client_details(workers: &Workers, client_ids: &[Arc<str>]) -> Vec<I
         }]
     };
     workers.rows_by_id(client_ids, client_ids.len(), row).await
+}
+
+/// Whether a client has a session on this node, which may be arriving or departing.
+pub async fn has_client(workers: &Workers, client_id: &str) -> bool {
+    workers.with_entry(client_id, |entry, _| !entry.is_bridge()).await == Some(true)
+}
+
+/// Whether the cluster may have stored sessions that no node has loaded, as during a failover.
+pub async fn may_lack_sessions(workers: &Workers) -> bool {
+    let service = workers.call(0, |shard| shard.shared().forward.service()).await;
+    !matches!(service, Some(Service::Unreplicated | Service::Serving))
 }
 
 /// The events of a client on this node, and since when they are complete. `None` if the log is off. Any worker may have
