@@ -54,6 +54,14 @@ async fn listener_without_login_stays_as_private_as_in_compose() {
 }
 
 #[tokio::test]
+async fn broker_that_is_published_on_one_address_gets_no_public_port() {
+    let (dir, migrated) = migrate(LOGINS, "{allow, all}.", "ports: [\"127.0.0.2:1883:1883\"]").await;
+    let config = written_config(dir.path());
+    let binds = Vec::from_iter(config.lines().filter(|line| line.starts_with("bind = ")));
+    assert_eq!(binds, ["bind = \"127.0.0.2:1883\"", "bind = \"127.0.0.1:8083\""], "{migrated:?}");
+}
+
+#[tokio::test]
 async fn loopback_listener_of_a_container_stays_closed() {
     let config = format!("{LOGINS}\nlisteners.tcp.internal {{bind = \"127.0.0.1:1884\", enable_authn = false}}");
     for (service, is_open) in [("ports: [1883, 1884]", false), ("network_mode: host", true)] {

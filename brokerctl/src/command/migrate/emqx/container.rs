@@ -26,15 +26,19 @@ pub(super) fn restrict(ports: Option<&Ports>, listeners: &mut [Listener], report
     let address_of = |it: &Listener| ports.map_or(Some(ALL), |ports| ports.get(&it.port).copied());
     let is_public = |it: &Listener| binds_to_all(it) && address_of(it).is_some_and(|address| address.is_unspecified());
     let open: Vec<_> = listeners.iter().filter(|it| it.closed.is_empty()).cloned().collect();
+    // Without such a port, a proxy in the network of Compose may be the public entrance.
+    let has_private_port = open.iter().any(|it| address_of(it).is_some_and(|address| !address.is_unspecified()));
     for listener in listeners.iter_mut().filter(|it| it.closed.is_empty() && !is_public(it)) {
         let risk = if open.iter().any(|other| is_public(other) && admits_as_much(other, listener)) {
             None
         } else if lacks_login(listener) {
             Some("needs no login")
-        } else if open.iter().all(|other| admits_as_much(other, listener)) {
-            None
-        } else {
+        } else if !open.iter().all(|other| admits_as_much(other, listener)) {
             Some("differs from the others in its login or mountpoint")
+        } else if has_private_port && binds_to_all(listener) {
+            Some("admits clients that no public port admits")
+        } else {
+            None
         };
         if binds_to_all(listener) {
             restrict_unpublished(listener, address_of(listener), risk, report);

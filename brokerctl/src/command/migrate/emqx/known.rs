@@ -102,6 +102,8 @@ pub(super) const HARMLESS_SETTINGS: &[&str] = &[
     "rule_engine.ignore_sys_message",
     "rule_engine.jq_function_default_timeout",
     "rule_engine.jq_implementation_module",
+    // It restricts only the rules of namespaces, which are not migrated.
+    "rule_engine.limit_selects_in_namespace",
     "slow_subs",
     "stats",
     "statsd",
