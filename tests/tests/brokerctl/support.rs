@@ -143,6 +143,7 @@ async fn purge_is_durable_and_audited_and_keeps_session() {
     assert_eq!(Vec::from_iter(queue.as_array().unwrap().iter().map(|it| &it["payload"])), ["3", "4", "5"]);
 
     assert_eq!(node.ctl().run(&["clients", "purge", "pump"]).await.ok()["queued"], 3);
+    assert_eq!(show_when(&node, "pump", Value::is_object).await["dropped"]["last_topic"], Value::Null);
     let audit = node.ctl().run(&["audit", "list", "--filter", "subject=pump"]).await.ok();
     assert_eq!(audit[0]["action"], "clients purge");
     node.kill9();

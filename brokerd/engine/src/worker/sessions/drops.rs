@@ -38,7 +38,7 @@ pub struct Drops {
     pub(super) counts: [u64; NAMES.len()],
     /// Milliseconds since 1970.
     pub last_at: u64,
-    /// The last topic that is known, or empty.
+    /// The last topic that is known since the last purge, or empty.
     pub last_topic: String,
     /// Whether that is the topic of the newer message which has taken the place of the dropped one.
     pub is_topic_of_newer: bool,
@@ -52,6 +52,10 @@ impl Drops {
         self.last_at = now;
         if let Some(topic) = topic {
             topic[..topic.floor_char_boundary(MAX_TOPIC_BYTES)].clone_into(&mut self.last_topic);
+            self.is_topic_of_newer = false;
+        } else if cause == DropCause::Purged {
+            // The earlier topic would seem to be that of a purged message.
+            self.last_topic.clear();
             self.is_topic_of_newer = false;
         }
     }
