@@ -109,6 +109,23 @@ async fn list_and_show_add_up_the_nodes() {
     assert!(partial.json[0]["connections"] == 1 && partial.stderr.contains("`n2`"), "{partial:?}");
 }
 
+/// A node counts again only after a change, and this delivery is the only one.
+#[tokio::test]
+async fn delivered_retained_message_counts_as_queued() {
+    let node = Node::start(with_listener(NodeOptions::single("n1"), "acme")).await;
+    let queued = async || node.ctl().run(&["tenants", "show", "acme"]).await.ok()["queued_bytes"].as_u64().unwrap();
+    let mut client = Raw::connect(node.listener("tcp:acme"), &Connect::v5("c")).await;
+    client.publish_retained("t", &[0; 10_000], 1).await;
+    assert_eq!(queued().await, 0);
+    client.subscribe("t", 1).await;
+    client.expect_publish().await;
+    tests::wait::eventually(tests::wait::MAX_WAIT, "the unacknowledged message counts", async || {
+        let bytes = queued().await;
+        if bytes > 10_000 { Ok(()) } else { Err(bytes.to_string()) }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn other_commands_point_to_tenants() {
     let node = Node::start(with_acme(NodeOptions::single("n1"))).await;

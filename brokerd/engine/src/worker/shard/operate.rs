@@ -276,6 +276,7 @@ impl Shard {
     /// Changes with nearly all that changes the sessions and messages of this worker.
     pub(crate) fn activity(&self) -> u64 {
         let counters = [
+            Counter::MessagesDelivered,
             Counter::MessagesAcked,
             Counter::DeliveryDropped,
             Counter::SessionCreated,
