@@ -87,6 +87,9 @@ async fn session_that_awaits_a_failover_is_not_reported_as_missing() {
         let reply = api.call(method, &format!("/api/v5/clients/pump{path}"), body).await;
         assert_eq!((reply.status, reply.code()), (503, "SERVICE_UNAVAILABLE"), "{method} {path}: {reply:?}");
     }
+    let _here = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("here")).await;
+    let absent_filter = api.call("POST", "/api/v5/clients/here/unsubscribe", Some(json!({ "topic": "t" }))).await;
+    assert_eq!(absent_filter.status, 204, "{absent_filter:?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Subscribes and unsubscribes a client on its behalf, one topic filter or many.
 
-use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{SubscribeOrder, Subscription};
@@ -42,7 +41,9 @@ impl SubscribeBody {
     async fn execute(&self, node: &Node, client_id: &str) -> Result<Value, ApiError> {
         let (client_id, topic, qos) = (client_id.to_owned(), self.topic.clone(), self.qos);
         let order = SubscribeOrder { client_id: client_id.clone(), topic: topic.clone(), qos };
-        let of = execute(node, &client_id, Question::Subscribe(order)).await?;
+        let Some(of) = execute(node, Question::Subscribe(order)).await? else {
+            return Err(client_not_found(node, &client_id).await);
+        };
         let made = Subscription { client_id, topic, qos, ..Subscription::default() };
         Ok(serde_json::to_value(row(&made, &of)).unwrap_or_default())
     }
@@ -105,20 +106,21 @@ pub(super) async fn unsubscribe_many(node: &Node, call: &Call) -> Result<Answer,
 
 async fn unsubscribe_one(node: &Node, client_id: &str, topic: String) -> Result<Answer, ApiError> {
     let order = SubscribeOrder { client_id: client_id.to_owned(), topic, qos: 0 };
-    match execute(node, client_id, Question::Unsubscribe(order)).await {
-        // A missing subscription is a success. Only a missing client is an error.
-        Err(refusal) if refusal.status == StatusCode::NOT_FOUND => {
-            find(node, client_id).await.map(|_| answer::no_content())
-        }
-        done => done.map(|_| answer::no_content()),
+    // A missing subscription is a success. Only a missing client is an error.
+    if execute(node, Question::Unsubscribe(order.clone())).await?.is_none() {
+        find(node, client_id).await?;
+        // A failover may have loaded the session since the first attempt.
+        execute(node, Question::Unsubscribe(order)).await?;
     }
+    Ok(answer::no_content())
 }
 
-async fn execute(node: &Node, client_id: &str, question: Question) -> Result<String, ApiError> {
+/// Returns the node that has made the change, if any.
+async fn execute(node: &Node, question: Question) -> Result<Option<String>, ApiError> {
     let mut moving = None;
     for (of, said) in node.command(question, Target::All)?.all().await? {
         match said {
-            Reply::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(of),
+            Reply::Ordered(ordered) if ordered.is_found && ordered.why.is_empty() => return Ok(Some(of)),
             Reply::Ordered(ordered) if ordered.is_found => return Err(ApiError::bad_request(ordered.why)),
             Reply::Ordered(ordered) if !ordered.why.is_empty() => moving = Some(ordered.why),
             _ => {}
@@ -126,6 +128,6 @@ async fn execute(node: &Node, client_id: &str, question: Question) -> Result<Str
     }
     match moving {
         Some(why) => Err(ApiError::unavailable("SERVICE_UNAVAILABLE", why)),
-        None => Err(client_not_found(node, client_id).await),
+        None => Ok(None),
     }
 }
