@@ -184,7 +184,8 @@ impl Policy {
             || !matches!(decided, Decision::System) && self.unknown_attribute_may_allow(check)
     }
 
-    /// Whether a new subscription may be forbidden by the `acl`, groups or attributes of a login that this node does not know.
+    /// Whether a new subscription may be forbidden by the `acl`, groups, attributes or connection of a login that this node
+    /// does not know.
     #[doc(hidden)]
     #[must_use]
     pub fn unknown_login_may_deny(&self, check: &Check<'_>) -> bool {
@@ -192,7 +193,9 @@ impl Policy {
             return false;
         }
         let may_deny = |acl: &Acl| acl.denies_by_attribute || acl.denies_by_tenant && may_lack_tenant(check);
-        self.may_lack_external_login(check) || may_lack_attributes(check) && self.has_acl_where(check, may_deny)
+        let lacks_placeholder = self.has_authorizers() && !self.has_all_placeholders(check.identity);
+        self.may_lack_external_login(check)
+            || may_lack_attributes(check) && (lacks_placeholder || self.has_acl_where(check, may_deny))
     }
 
     fn may_lack_external_login(&self, check: &Check<'_>) -> bool {

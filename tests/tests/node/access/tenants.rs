@@ -168,8 +168,19 @@ async fn operator_adds_no_subscription_that_a_forgotten_login_may_forbid() {
     let with_rules = |options: NodeOptions| options.set("auth.acl_file", &files.rules().display().to_string());
     let by_token = (tokens.configure(single()), with_token(&tokens, "c", &json!({ "acl": { "sub": ["open"] } })));
     let by_attribute = (single().set("client_attrs", "[{ name = 'claimed', from = 'clientid' }]"), Connect::v5("c"));
-    for (options, connect) in [by_token, by_attribute] {
-        let mut node = Node::start(with_rules(options).set("persistence.backend", "disk")).await;
+    let service = Service::start(|request| {
+        let is_denied = request.contains("secret") && request.contains("device-c");
+        (200, json!({ "result": if is_denied { "deny" } else { "allow" } }).to_string())
+    })
+    .await;
+    let backend = by_attribute.0.clone().set("authz.http.url", &service.url());
+    let body = r#"{"topic": "${topic}", "device": "device-${client_attrs.claimed}"}"#;
+    for (options, connect) in [
+        (with_rules(by_token.0), by_token.1),
+        (with_rules(by_attribute.0), by_attribute.1),
+        (backend.set("authz.http.body", body), Connect::v5("c")),
+    ] {
+        let mut node = Node::start(options.set("persistence.backend", "disk")).await;
         let connect = connect.persistent();
         let add = async |node: &Node, filter| node.ctl().run(&["subscriptions", "add", "c", filter, "1"]).await;
         Raw::connect(node.mqtt(), &connect).await.disconnect().await;
