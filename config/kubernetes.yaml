@@ -48,7 +48,7 @@ data:
   brokerd.toml: |
     admin.listen = "unix:/run/brokerd/admin.sock"
     auth.identities = true
-    authz.no_match = "deny_external"
+    authz.no_match = "deny"
     cluster.discovery = "kubernetes"
     cluster.kubernetes.service = "brokerd"
     cluster.kubernetes.statefulset = "brokerd"

@@ -38,6 +38,13 @@ impl AuthFiles {
         self.write_password_file(&text);
     }
 
+    /// Gives a user another hash, and leaves the other lines as they are.
+    pub fn rehash_user(&self, name: &str) {
+        let text = std::fs::read_to_string(self.passwords()).expect("a file");
+        let others = text.split_inclusive('\n').filter(|line| !line.starts_with(&format!("{name}:")));
+        self.write_password_file(&(others.collect::<String>() + &password_line(name, FAST_ARGON2_PARAMS)));
+    }
+
     fn write_password_file(&self, text: &str) {
         use std::os::unix::fs::PermissionsExt;
         std::fs::write(self.passwords(), text).expect("a file");

@@ -24,9 +24,9 @@ pub(crate) enum Auth {
     ///
     /// If a node finds an error in either file, it keeps its users and rules, and reports the line.
     ///
-    /// The sessions of a deleted user end, and so do subscriptions that are no longer allowed. Their
-    /// queued messages are deleted. Clients whose password has changed stay connected; `brokerctl
-    /// clients disconnect` disconnects them.
+    /// The sessions of a deleted user end, with their queued messages. Clients whose password has
+    /// changed are disconnected. Subscriptions are suspended while no rule allows them, and connected
+    /// clients lose the queued messages that they may no longer receive.
     #[command(after_help = "Examples:
   brokerctl auth reload
   brokerctl auth reload --node n1")]
@@ -85,7 +85,7 @@ fn render(nodes: &BTreeMap<String, NodeReload>, format: Format, out: &mut dyn Wr
         };
         writeln!(
             out,
-            "{}: {} users, {} rules; {} sessions and {} subscriptions ended{dropped}",
+            "{}: {} users, {} rules; {} sessions ended, {} subscriptions suspended{dropped}",
             printable(node),
             number("users"),
             number("rules"),

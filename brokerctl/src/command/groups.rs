@@ -28,9 +28,8 @@ pub(crate) enum Groups {
     /// of the user's groups in the order listed. The first matching rule wins; if none matches,
     /// access is denied.
     ///
-    /// Group members immediately lose any subscription that is no longer allowed, and its queued
-    /// messages. Without a file, the group grants no permissions and has only a name, a label and
-    /// rate limits.
+    /// Subscriptions of members are suspended at once while no rule allows them. Without a file, the
+    /// group grants no permissions and has only a name, a label and rate limits.
     #[command(after_help = "Examples:
   brokerctl groups set sensors sensors.acl
   brokerctl groups set sensors sensors.acl --messages-rate 50

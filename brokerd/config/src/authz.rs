@@ -52,9 +52,9 @@ pub enum Authorizer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoMatch {
-    /// Denies if any source could have allowed the request.
+    /// Denies, unless the node has no source of permissions and the client is anonymous or in the password file.
     Auto,
-    /// Like `Auto`, and also denies clients of external login sources.
+    /// The same as `Auto`.
     DenyExternal,
     Deny,
     Allow,

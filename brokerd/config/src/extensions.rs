@@ -31,8 +31,8 @@ pub struct Extensions {
     pub jwt: JwtClaims,
     /// Whether access rules see topics with their mountpoint.
     pub include_mountpoint: bool,
-    /// Whether a client must have the id that the `clientid_override` of its login names.
-    pub enforce_clientid_override: bool,
+    /// Whether a client may have another id than the `clientid_override` of its login.
+    pub ignores_clientid_override: bool,
     /// Whether the births of Sparkplug are retained as certificates.
     pub sparkplug_aware: bool,
     /// Whether a certificate identifies its user, whatever user name its client sends.
@@ -107,7 +107,7 @@ impl Extensions {
             histories,
             jwt,
             include_mountpoint,
-            enforce_clientid_override,
+            ignores_clientid_override,
             sparkplug_aware,
             certificate_ignores_username,
             strict,
@@ -135,7 +135,7 @@ impl Extensions {
             (!histories.is_empty(), &["history."]),
             (*jwt != JwtClaims::default(), &jwt_claims::KEYS),
             (*include_mountpoint, &["authz.include_mountpoint"]),
-            (*enforce_clientid_override, &["auth.enforce_clientid_override"]),
+            (*ignores_clientid_override, &["auth.enforce_clientid_override"]),
             (*sparkplug_aware, &["sparkplug.aware"]),
             (*certificate_ignores_username, &["auth.certificate_ignores_username"]),
             (jwt_refresh_interval.is_some(), &["auth.jwt.refresh_interval"]),
@@ -178,7 +178,7 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
         histories: history::read(r),
         jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
         include_mountpoint: r.boolean("authz.include_mountpoint", false),
-        enforce_clientid_override: r.boolean("auth.enforce_clientid_override", false),
+        ignores_clientid_override: !r.boolean("auth.enforce_clientid_override", true),
         sparkplug_aware: r.boolean("sparkplug.aware", false),
         certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
         strict: r.boolean("auth.strict", false),

@@ -156,7 +156,7 @@ fn read_auth(r: &mut Reader) -> Auth {
         hash_threads: r.integer("auth.hash_threads", 0, 0..=64),
         hash_queue,
         cache_size: r.integer("auth.cache_size", 100_000, 0..=100_000_000),
-        throttle_failures: r.boolean("auth.throttle_failures", false),
+        throttle_failures: r.boolean("auth.throttle_failures", true),
         flapping_detect: FlappingDetect {
             enable: r.boolean("auth.flapping_detect.enable", false),
             window_time: r.duration("auth.flapping_detect.window_time", secs(60), secs(1)..=secs(3600)),

@@ -189,7 +189,7 @@ counters! {
     AuthorizationErrors = "authorization.errors":
         "Questions that an external source of permissions has not answered, or not clearly",
     AuthorizationRevoked = "authorization.subscriptions_revoked":
-        "Subscriptions removed because the client lost permission for them",
+        "Subscriptions suspended or removed because the client lost permission for them",
     ProtocolErrors = "client.protocol_errors": "Connections closed because the client violated the protocol",
     WillsDropped = "client.wills.dropped": "Bridges' will messages dropped because their topic is under $SYS, where only the broker may publish",
     PartialDropped = "client.partial_packets.dropped":

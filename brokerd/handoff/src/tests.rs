@@ -222,7 +222,13 @@ impl FailingStore {
     async fn add_sessions(&self, clients: &[String]) {
         let mut sessions = NewSessions::new("failed");
         for client_id in clients {
-            let subscription = Granted { filter: client_id.as_str().into(), options: <_>::default(), id: 0, serial: 1 };
+            let subscription = Granted {
+                filter: client_id.as_str().into(),
+                options: <_>::default(),
+                id: 0,
+                serial: 1,
+                is_suspended: false,
+            };
             let record = SessionRecord {
                 client_id: client_id.as_str().into(),
                 version: Version::V5,

@@ -95,10 +95,6 @@ impl Checkup {
         let machine = self.machine();
         found.extend(machine.findings(&self.needs));
         let mut checked = [vec!["alarms", "certificates"], machine.checked(&self.needs)].concat();
-        if self.access.has_outsiders() {
-            found.extend(self.access.rules().leaves_external_clients_unrestricted().then(doctor::unrestricted));
-            checked.push("permissions of external clients");
-        }
         let reloader = self.reloader.get().and_then(Weak::upgrade);
         if let Some(reloader) = &reloader {
             found.extend(reloader.unmatched().await);

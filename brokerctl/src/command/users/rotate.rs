@@ -8,8 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use proto::admin::IdentityOrder;
 use proto::admin::identity_order::What;
+use proto::admin::{Identity, IdentityCredential, IdentityOrder};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{self, TenantArg, new_order};
@@ -34,14 +34,15 @@ pub(crate) struct Rotate {
     proof: CredentialArgs,
     #[command(flatten)]
     whose: TenantArg,
-    /// Keep the old secret valid for this time after the first use of the new one
+    /// Keep the old secret valid for this time after the first use of the new one; with --password
+    /// or --scram, 0s ends it at once
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = lasting)]
     keep_old: Duration,
     /// Expire the old secret after this time even if the new one is unused; this can lock clients
     /// out
     #[arg(long, value_name = "TIME", value_parser = lasting)]
     at_latest: Option<Duration>,
-    /// Rotate the secrets of all members of this group
+    /// Rotate the secrets of all members of this group; certificates stay as they are
     #[arg(long, requires = "secrets", conflicts_with_all = ["password", "stdin", "scram", "certificate", "public_key"])]
     // An empty name, as from an unset variable, would select all users.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -96,12 +97,15 @@ impl Rotate {
         list.require_tenant_and_group(&mut api).await?;
         let (mut file, rotation, done) = self.open_secrets_file(path)?;
         let (mut after, mut count, mut failed, mut silent) = (String::new(), 0_usize, Vec::new(), BTreeMap::new());
+        let mut skipped = 0;
         let each = usize::try_from((self.rate / 5).clamp(1, MAX_BATCH)).unwrap_or(1);
         let mut turn = tokio::time::interval(BATCH_INTERVAL.max(Duration::from_secs(1) / self.rate));
         loop {
             let page = list.page(&mut api, after).await?;
+            let (members, others): (Vec<_>, Vec<_>) = page.rows.into_iter().partition(logs_in_with_secret);
+            skipped += others.len();
             let names: Vec<String> =
-                page.rows.into_iter().map(|one| one.name).filter(|name| !done.contains(name)).collect();
+                members.into_iter().map(|one| one.name).filter(|name| !done.contains(name)).collect();
             for names in names.chunks(each) {
                 turn.tick().await;
                 let order = IdentityOrder { label: rotation.clone(), ..self.order(names.to_vec()) };
@@ -127,6 +131,9 @@ impl Rotate {
             }
         }
         writeln!(session.err, "{count} users have a new secret, {} already had one", done.len())?;
+        if skipped > 0 {
+            writeln!(session.err, "{skipped} users are unchanged, because they log in without a secret")?;
+        }
         if !failed.is_empty() {
             return Err(Failure::Failed(failed.join("; ")));
         }
@@ -168,6 +175,13 @@ impl Rotate {
         mended.map_err(|error| file_error(path, &error))?;
         Ok((file, rotation, done))
     }
+}
+
+/// A device that has moved to certificates gets no secret, even if its certificate is revoked.
+fn logs_in_with_secret(user: &Identity) -> bool {
+    let is_certificate = |one: &&IdentityCredential| matches!(&*one.kind, "certificate" | "public_key");
+    let (certificates, secrets): (Vec<_>, Vec<_>) = user.credentials.iter().partition(is_certificate);
+    secrets.iter().any(|one| certificates.is_empty() || one.state == "valid" && one.ends == 0)
 }
 
 fn file_error(path: &Path, error: &std::io::Error) -> Failure {

@@ -148,7 +148,7 @@ impl Applicant {
         let of_login = proven.login.scope.as_ref().map(|scope| scope.attributes.clone()).unwrap_or_default();
         let assigned = proven.login.external.as_ref().and_then(|login| login.client_id.as_deref());
         if let Some(id) =
-            assigned.filter(|id| self.policy.scopes.settings.enforce_clientid_override && **id != *self.client_id)
+            assigned.filter(|id| !self.policy.scopes.settings.ignores_clientid_override && **id != *self.client_id)
         {
             return Err(format!("its login has the `clientid_override` {id:?}: it must connect with that client id"));
         }

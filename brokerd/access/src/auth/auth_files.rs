@@ -55,7 +55,8 @@ impl AuthFiles {
         if let (Some(Ok(users)), Some(Err(_))) = (&mut users, &acl) {
             users.retain(|name| former.is_in_password_file(name));
         }
-        let users = users.map(|new| bad.or_previous(new.map(Arc::new), former.users.clone())).transpose()?;
+        let users = users.map(|new| new.map(|new| Arc::new(new.after(former.users.as_deref()))));
+        let users = users.map(|new| bad.or_previous(new, former.users.clone())).transpose()?;
         let acl = acl.map(|new| bad.or_previous(new.map(Arc::new), former.acl.clone())).transpose()?;
         let rules = Policy { users, acl, has_presence: self.has_presence, ..Policy::default() };
         let deny_line = self.acl_without_users(&rules).and_then(|acl| acl.user_deny_line);

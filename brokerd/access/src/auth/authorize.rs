@@ -1,7 +1,5 @@
 //! The only place that decides what a client may do. It can also name the rule that decided.
 
-use std::net::Ipv4Addr;
-
 use brokerd_config::NoMatch;
 use mqtt::mountpoint::unmount_filter;
 
@@ -9,7 +7,7 @@ use super::acl::{Rule, Subject, topic_of};
 use super::backend::TopicAccess;
 use super::permissions::{AuthzQuery, AuthzReply, CacheView, ExternalSource, Source};
 use super::user_permissions::RuleOwner;
-use super::{Action, Identity, Policy, Principal};
+use super::{Action, Identity, Policy};
 use crate::identities::plain_name;
 
 /// What a client wants to do. Only external sources and the rules of a login look at `qos` and `retain`.
@@ -155,16 +153,13 @@ impl Policy {
         identity.known_login().is_none() && is_external
     }
 
-    /// Whether clients that log in by token or backend get every topic, only because no restriction is configured.
-    #[must_use]
-    pub fn leaves_external_clients_unrestricted(&self) -> bool {
-        // No user has this name, and no rule has a reason to name this topic.
-        let identity = Identity::new(Principal::User("\u{1}".into()), Ipv4Addr::UNSPECIFIED.into());
-        let is_open =
-            |decided: Decision<'_>| matches!(decided, Decision::NoRules | Decision::Unmatched { is_allowed: true });
-        self.has_external_logins
-            && self.permissions.config.no_match == NoMatch::Auto
-            && self.decide(&Check::new("", &identity, Action::Publish("\u{1}")), CacheView::default(), is_open)
+    /// Whether `auth.unrestricted_users` applies, which is only about users of the user database.
+    fn may_be_unrestricted(&self, identity: &Identity) -> bool {
+        let is_built_in = || match (identity.known_login(), identity.principal.full_name()) {
+            (Some(login), _) => login.origin.is_user_db(),
+            (None, name) => name.is_some_and(|name| self.user_row(name).is_some() && !self.is_in_password_file(name)),
+        };
+        self.logins.config.unrestricted_users && is_built_in()
     }
 
     #[inline]
@@ -301,11 +296,14 @@ impl Policy {
                 (Source::File | Source::Identities, ..) => {}
             }
         }
-        let is_external = || identity.external_login().is_some() || self.is_login_unknown(identity);
+        // The sources that are configured decide this, and not their rules. Otherwise removing a rule could grant access.
         let is_allowed = match config.no_match {
-            NoMatch::Auto if !has_rules && self.user_db.is_none() => return say(Decision::NoRules),
-            NoMatch::Auto => !has_rules,
-            NoMatch::DenyExternal => !has_rules && (claim == Some(true) || !is_external()),
+            NoMatch::Auto | NoMatch::DenyExternal => match self.user_db {
+                _ if has_rules => false,
+                Some(_) => self.may_be_unrestricted(identity),
+                None if identity.is_external() || self.is_login_unknown(identity) => claim == Some(true),
+                None => return say(Decision::NoRules),
+            },
             NoMatch::Deny => false,
             NoMatch::Allow => true,
         };

@@ -60,7 +60,7 @@ impl Policy {
         all.add("auth.identities", &auth.identities);
         all.add("auth.unrestricted_users", &auth.unrestricted_users);
         all.add("auth.sources", &self.logins.default_sources);
-        all.add("auth.enforce_clientid_override", &extensions.enforce_clientid_override);
+        all.add("auth.enforce_clientid_override", &(self.has_external_logins && !extensions.ignores_clientid_override));
         all.add("auth.certificate_ignores_username", &extensions.certificate_ignores_username);
         all.add("auth.strict", &extensions.strict);
         all.add("auth.lower_case_hashes", &extensions.lower_case_hashes);

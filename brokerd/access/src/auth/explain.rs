@@ -11,6 +11,8 @@ use super::user_permissions::RuleOwner;
 use super::{Action, CacheView, Check, Identity, Policy, Principal, Verdict};
 use crate::identities;
 
+const NO_MATCH: &str = "no rule matches, so access is denied";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthzExplanation {
     pub is_allowed: bool,
@@ -92,6 +94,7 @@ impl Policy {
                 format!("line {number} of `auth.acl_file` denies it")
             }
             AuthzExplanation { rule: Some(_), .. } => "a rule of the user database denies it".into(),
+            AuthzExplanation { why: NO_MATCH, .. } => format!("{NO_MATCH}: {}", self.missing_rule(check)),
             AuthzExplanation { why, .. } => why.into(),
         };
         self.note_about_original(check, known).map(|note| format!("{note}: {cause}")).unwrap_or(cause)
@@ -105,6 +108,7 @@ impl Policy {
                 (Decision::Unmatched { is_allowed: false }, Some(true)) => {
                     "no rule matches, and the `acl` of its token or login grants nothing without `authz.trust_login`"
                 }
+                (Decision::Unmatched { is_allowed: true }, Some(true)) => "the `acl` of its token or login allows it",
                 (Decision::System, _) if self.forges_certificate(check) => super::sparkplug_certificates::RESERVED,
                 _ => explained.why,
             };
@@ -159,11 +163,9 @@ fn explain(decided: &Decision<'_>, no_match: NoMatch) -> AuthzExplanation {
         }
         Decision::External { is_allowed: true, .. } => "allows it",
         Decision::External { is_allowed: false, .. } => "denies it",
-        Decision::Unmatched { is_allowed: false } => "no rule matches, so access is denied",
+        Decision::Unmatched { is_allowed: false } => NO_MATCH,
         Decision::Unmatched { .. } if no_match == NoMatch::Allow => "no rule matches, and `authz.no_match` is allow",
-        Decision::Unmatched { .. } => {
-            "no rule applies to this client, its user or the user's groups, so access is allowed"
-        }
+        Decision::Unmatched { .. } => "no rule applies to this user, and `auth.unrestricted_users` is on",
         Decision::Matched(whose, rule) => {
             let group = if let Some(RuleOwner::Group(name)) = whose { Some(name.to_string()) } else { None };
             let of = match whose {

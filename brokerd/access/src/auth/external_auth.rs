@@ -112,11 +112,6 @@ impl Access {
         Ok(Some(Authenticated { principal: user.map_or(Principal::Anonymous, Principal::User), login }))
     }
 
-    #[must_use]
-    pub fn has_outsiders(&self) -> bool {
-        self.rules().has_external_logins
-    }
-
     /// Waits until external logins expire, and returns their user names, with an empty name for anonymous clients. The
     /// caller must then check the connections of these users.
     pub async fn ended(&self) -> HashSet<Box<str>> {

@@ -29,6 +29,9 @@ impl Access {
 
     /// Like [`Self::identify`], after [`Self::begin_login`]. [`Applicant::admit`] must follow.
     pub async fn identify_applicant(&self, applicant: &Applicant, given: Credentials) -> Result<Authenticated, Denied> {
+        if !applicant.policy.has_users() {
+            return Ok(Principal::Anonymous.into());
+        }
         let who = self.throttle_key(&given);
         let is_to_pause = self.0.throttle.would_pause(who); // read before parallel attempts are counted
         match self.try_sources(applicant, &given).await {
@@ -47,9 +50,6 @@ impl Access {
 
     async fn try_sources(&self, applicant: &Applicant, given: &Credentials) -> Result<Authenticated, Denied> {
         let rules = &*applicant.policy;
-        if !rules.has_users() {
-            return Ok(Principal::Anonymous.into());
-        }
         let asked = given.sources.as_ref().unwrap_or(&rules.logins.default_sources);
         let mut has_skipped = false;
         for one in asked.iter() {
@@ -77,11 +77,11 @@ impl Access {
         if !given.tenant.is_empty() {
             return Ok(None); // the password file has only users without a tenant
         }
-        let known = given.username.as_ref().zip(rules.users.as_ref()).and_then(|(name, users)| users.find(name));
-        let Some((name, hash)) = known else { return Ok(None) };
+        let (Some(name), Some(users)) = (&given.username, &rules.users) else { return Ok(None) };
+        let Some((name, hash)) = users.find(name) else { return Ok(None) };
         let password = given.password.as_ref().ok_or(Denied::BadUserNameOrPassword)?;
         if self.verify_password(given, password, hash).await? {
-            Ok(Some(Principal::User(name).into()))
+            Ok(Some(Authenticated { principal: Principal::User(name), login: users.login() }))
         } else {
             Err(Denied::BadUserNameOrPassword)
         }
@@ -172,6 +172,16 @@ impl Access {
                 return Ok(found);
             }
         }
+    }
+
+    /// Whether this name has not been refused with this password lately. A device that repeats an old password is no
+    /// guesser, even if it takes a new client id each time.
+    pub(super) fn is_new_guess(&self, given: &Credentials) -> bool {
+        let (wrong, name) = (&self.0.verifier.wrong, given.username.as_deref().unwrap_or(&given.client_id));
+        let tag = wrong.tag(&given.full_name(name), given.password.as_deref().unwrap_or_default(), "");
+        let is_new = !wrong.contains(&tag);
+        wrong.add(tag);
+        is_new
     }
 
     pub(super) fn throttle_key(&self, given: &Credentials) -> ThrottleKey {

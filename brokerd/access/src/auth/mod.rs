@@ -367,13 +367,20 @@ impl Policy {
             };
         }
         match &self.user_db {
-            _ if self.may_be_in_emptied_file(identity) => LoginStatus::Closed,
+            _ if self.may_be_in_emptied_file(identity) || self.has_new_password(name, identity) => LoginStatus::Closed,
             Some(table) if identity.origin().is_user_db() || !self.is_in_password_file(name) => {
                 table.login_status(identity.own_client_id(client_id), name, identity.origin())
             }
             _ if self.knows(&identity.principal) => LoginStatus::Stands,
             _ => LoginStatus::Gone,
         }
+    }
+
+    fn has_new_password(&self, name: &str, identity: &Identity) -> bool {
+        self.users
+            .as_ref()
+            .zip(identity.known_login())
+            .is_some_and(|(users, login)| users.has_new_password(name, login))
     }
 
     /// Whether a user may be unknown only because the password file is empty for a moment.

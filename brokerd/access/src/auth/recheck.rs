@@ -172,8 +172,8 @@ impl Policy {
             Decision::System => false,
             _ if self.permissions.config.trust_login => true,
             Decision::Unmatched { .. } => {
-                self.acl.is_none() && !self.has_authorizers() && self.permissions.config.no_match != NoMatch::Deny
-                    || self.group_may_allow(check)
+                let has_sources = self.acl.is_some() || self.user_db.is_some() || self.has_authorizers();
+                !has_sources && self.permissions.config.no_match != NoMatch::Deny || self.group_may_allow(check)
             }
             Decision::External { .. } => {
                 first.any(|it| matches!(it, Source::Identities)) && self.group_may_allow(check)

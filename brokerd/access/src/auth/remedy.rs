@@ -2,6 +2,7 @@
 
 use brokerd_base::alarms::{command_with_name, quoted};
 
+use super::acl::topic_of;
 use super::authorize::Decision;
 use super::permissions::AuthzReply;
 use super::user_permissions::RuleOwner;
@@ -59,14 +60,14 @@ impl Policy {
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
             ),
             Decision::Unmatched { .. } if self.login_acl_verdict(check) == Some(true) => {
-                let Remedy { what, next } = self.add_rule_remedy(client_id, identity);
+                let Remedy { what, next } = self.add_rule_remedy(check);
                 Remedy::new(
                     format!("{what} The `acl` of its login grants it only with `authz.trust_login = true`."),
                     next,
                 )
             }
             Decision::Matched(whose, rule) => change_rule_remedy(client_id, identity, whose, rule.line()),
-            Decision::Unmatched { .. } => self.add_rule_remedy(client_id, identity),
+            Decision::Unmatched { .. } => self.add_rule_remedy(check),
             Decision::System if self.forges_certificate(check) => Remedy::new(
                 "Only the broker may publish below `$sparkplug/certificates`: change the client.",
                 command_with_name("brokerctl clients show", client_id, "brokerctl clients list"),
@@ -78,52 +79,119 @@ impl Policy {
         })
     }
 
-    fn add_rule_remedy(&self, client_id: &str, identity: &Identity) -> Remedy {
+    /// Where an operator would expect the rule for a client.
+    fn rule_place<'a>(&'a self, identity: &'a Identity) -> RulePlace<'a> {
         let name = full_name_of(identity);
-        let (tenant, user) = split_tenant(name);
-        let row = self.user_db.as_ref().filter(|_| !name.is_empty()).and_then(|table| table.rows.identity(name));
-        let statement = identity.external_login();
-        let groups: Vec<String> = match (statement, &row) {
-            (Some(statement), _) => statement.groups.clone(),
-            (None, Some(row)) if !self.is_in_password_file(name) => {
-                row.about.iter().flat_map(|about| identities::groups(about).cloned()).collect()
+        let row = self.user_row(name).filter(|_| !identity.is_external() && !self.is_in_password_file(name));
+        let groups: Vec<String> = match identity.external_login() {
+            Some(statement) => statement.groups.clone(),
+            None => {
+                row.iter().flat_map(|row| &row.about).flat_map(|about| identities::groups(about).cloned()).collect()
             }
-            (None, _) => Vec::new(),
         };
-        if let Some(backend) = self.permissions.backends().next().filter(|_| groups.is_empty()) {
-            return Remedy::new(
-                format!("No source allows it: allow it in `{}`, then clear the cache.", backend.section()),
+        match self.permissions.backends().next() {
+            _ if !groups.is_empty() => RulePlace::Groups(groups),
+            Some(backend) => RulePlace::Backend(backend.section()),
+            None if row.is_some() => RulePlace::NewGroup,
+            None if self.acl.is_some() || self.user_db.is_none() => RulePlace::File,
+            None if name.is_empty() => RulePlace::ClientId,
+            None => RulePlace::UserName,
+        }
+    }
+
+    /// The narrowest rule that allows a request at this place.
+    fn rule_for(&self, check: &Check<'_>, place: &RulePlace<'_>) -> String {
+        let (identity, mut buffer) = (check.identity, String::new());
+        let action = self.action_for_rules(identity, check.action, &mut buffer).unwrap_or(check.action);
+        let (verb, topic) = match action {
+            Action::Publish(topic) => ("publish", mqtt::topic::parse_delayed(topic).map_or(topic, |it| it.1)),
+            Action::Subscribe(_) | Action::Receive(_) => ("subscribe", topic_of(action)),
+        };
+        let who = match (place, identity.tenant(), identity.principal.name()) {
+            (RulePlace::File, "", Some(user)) => format!("user {}", rule_word(user, "NAME")),
+            (RulePlace::File, "", None) => format!("client {}", rule_word(check.client_id, "ID")),
+            (RulePlace::File, tenant, _) => format!("tenant {}", rule_word(tenant, "NAME")),
+            _ => "all".to_owned(),
+        };
+        format!("`allow {who} {verb} {}`", rule_word(topic, "TOPIC"))
+    }
+
+    /// Which rule to add, and where, for a log line.
+    pub(super) fn missing_rule(&self, check: &Check<'_>) -> String {
+        let place = self.rule_place(check.identity);
+        let to = match &place {
+            RulePlace::Backend(section) => return format!("allow it in `{section}`"),
+            RulePlace::Groups(_) | RulePlace::NewGroup => "to a group of the user",
+            RulePlace::File => "to `auth.acl_file`",
+            RulePlace::UserName => "with `brokerctl authz rules user`",
+            RulePlace::ClientId => "with `brokerctl authz rules client`",
+        };
+        format!("add {} {to}", self.rule_for(check, &place))
+    }
+
+    fn add_rule_remedy(&self, check: &Check<'_>) -> Remedy {
+        let (tenant, user) = split_tenant(full_name_of(check.identity));
+        let place = self.rule_place(check.identity);
+        let rule = self.rule_for(check, &place);
+        match place {
+            RulePlace::Backend(section) => Remedy::new(
+                format!("No source allows it: allow it in `{section}`, then clear the cache."),
                 "brokerctl authz cache-clean",
-            );
-        }
-        if let Some(first) = groups.first() {
-            let of = if groups.len() == 1 { "its group" } else { "its groups" };
-            return Remedy::new(
-                format!("No rule of {of} {} allows it: add one. {GROUP_REPLACE_WARNING}", format_names(&groups)),
-                command_with_file(&with_tenant("brokerctl groups set", tenant), first),
-            );
-        }
-        if statement.is_none() && row.is_some() && !self.is_in_password_file(name) {
-            return Remedy::new(
-                format!("User `{user}` has no group: add it to one."),
+            ),
+            RulePlace::Groups(groups) => {
+                let of = if groups.len() == 1 { "its group" } else { "its groups" };
+                let first = groups.first().map_or("", String::as_str);
+                Remedy::new(
+                    format!("No rule of {of} {} allows it: add {rule}. {GROUP_REPLACE_WARNING}", format_names(&groups)),
+                    command_with_file(&with_tenant("brokerctl groups set", tenant), first),
+                )
+            }
+            RulePlace::NewGroup => Remedy::new(
+                format!("User `{user}` has no group: add it to one with the rule {rule}."),
                 command("brokerctl users edit --group GROUP", tenant, user),
-            );
-        }
-        if self.acl.is_none() && self.user_db.is_none() {
-            let what =
-                "`authz.no_match` denies it: set `auth.acl_file` to a file with a rule that allows it, then reload.";
-            return Remedy::new(what, "brokerctl conf reload");
-        }
-        if self.acl.is_some() {
-            return Remedy::new(
-                "No rule allows it: add one to `auth.acl_file`, then reload the file.",
+            ),
+            RulePlace::File if self.acl.is_none() => Remedy::new(
+                format!("No rule allows it: set `auth.acl_file` to a file with the rule {rule}, then reload."),
+                "brokerctl conf reload",
+            ),
+            RulePlace::File => Remedy::new(
+                format!("No rule allows it: add {rule} to `auth.acl_file`, then reload the file."),
                 "brokerctl auth reload",
-            );
+            ),
+            RulePlace::UserName => Remedy::new(
+                format!("No rule for the user name `{user}` allows it: add {rule}. {REPLACE_WARNING}"),
+                command_with_file(&with_tenant("brokerctl authz rules user", tenant), user),
+            ),
+            RulePlace::ClientId => Remedy::new(
+                format!("No rule for its client id or for all clients allows it: add {rule}. {REPLACE_WARNING}"),
+                command_with_file("brokerctl authz rules client", check.client_id),
+            ),
         }
-        Remedy::new(
-            format!("No rule for its client id or for all clients allows it: add one. {REPLACE_WARNING}"),
-            command_with_file("brokerctl authz rules client", client_id),
-        )
+    }
+}
+
+enum RulePlace<'a> {
+    /// The section of an external source.
+    Backend(&'a str),
+    Groups(Vec<String>),
+    /// The user is in the user database, and has no group.
+    NewGroup,
+    File,
+    UserName,
+    /// For anonymous clients only, because any client can choose an id.
+    ClientId,
+}
+
+/// A client's text as one word of a rule. `otherwise` replaces a text that an operator should not paste.
+fn rule_word(text: &str, otherwise: &str) -> String {
+    const MAX_LEN: usize = 100;
+    let is_plain = |c: char| c.is_alphanumeric() || "/+#$_-.@".contains(c);
+    if text.is_empty() || text.len() > MAX_LEN || text.contains(['`', '%', '{']) || files::hidden(text).is_some() {
+        otherwise.to_owned()
+    } else if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        super::quoted_word(text)
     }
 }
 

@@ -60,15 +60,26 @@ pub(super) struct LoginRecord {
     pub(super) chain: Option<Arc<super::context::CertChain>>,
     /// Only for a stored session, whose origin is unknown. See [`Policy::user_stamp`].
     pub(super) user_stamp: Option<u64>,
+    /// The version of the password file that has accepted the client.
+    pub(super) password_file: Option<u32>,
 }
 
 impl LoginRecord {
     pub(super) const fn new(origin: LoginOrigin) -> Self {
-        Self { origin, permissions: None, external: None, scope: None, context: None, chain: None, user_stamp: None }
+        Self {
+            origin,
+            permissions: None,
+            external: None,
+            scope: None,
+            context: None,
+            chain: None,
+            user_stamp: None,
+            password_file: None,
+        }
     }
 }
 
-/// Shared by all clients that are not in the user database.
+/// Shared by anonymous clients, and by the users of mechanisms.
 static LOCAL_LOGIN: LazyLock<Arc<LoginRecord>> = LazyLock::new(|| Arc::new(LoginRecord::new(LoginOrigin::LOCAL)));
 
 impl Authenticated {

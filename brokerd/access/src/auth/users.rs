@@ -10,6 +10,7 @@ use hashbrown::HashMap;
 use super::digests::{Digest, digest_of};
 use super::file::BadLine;
 use super::hash::Hash;
+use super::user_db::{LoginOrigin, LoginRecord};
 
 /// The hash for unknown users if no user exists. No known password matches it, and the result is ignored.
 pub(super) const DECOY_HASH: &str =
@@ -20,6 +21,12 @@ pub(super) struct Users {
     /// The index in `hashes`.
     names: HashMap<Arc<str>, u32>,
     hashes: Vec<Arc<str>>,
+    /// Counts the reloads of the file.
+    version: u32,
+    /// For each hash, the version since which its user has it. Empty before the first reload.
+    unchanged_since: Vec<u32>,
+    /// Shared by all clients that log in with this version.
+    login: OnceLock<Arc<LoginRecord>>,
     digest: OnceLock<Digest>,
 }
 
@@ -64,6 +71,34 @@ impl Users {
         }
         self.hashes.push(hash.into());
         Ok(())
+    }
+
+    /// Records which passwords differ from those of the file that this one replaces.
+    pub(super) fn after(mut self, former: Option<&Self>) -> Self {
+        let Some(former) = former else { return self };
+        self.version = former.version.saturating_add(1);
+        self.unchanged_since = vec![self.version; self.hashes.len()];
+        for (name, &place) in &self.names {
+            let place = place as usize;
+            if former.find(name).is_some_and(|(_, hash)| hash == self.hashes[place]) {
+                self.unchanged_since[place] = former.password_version(name);
+            }
+        }
+        self
+    }
+
+    fn password_version(&self, name: &str) -> u32 {
+        self.names.get(name).and_then(|place| self.unchanged_since.get(*place as usize)).copied().unwrap_or(0)
+    }
+
+    pub(super) fn login(&self) -> Arc<LoginRecord> {
+        let login = || LoginRecord { password_file: Some(self.version), ..LoginRecord::new(LoginOrigin::LOCAL) };
+        self.login.get_or_init(|| Arc::new(login())).clone()
+    }
+
+    /// Whether the user has got another password since this login.
+    pub(super) fn has_new_password(&self, name: &str, login: &LoginRecord) -> bool {
+        login.password_file.is_some_and(|version| version < self.password_version(name))
     }
 
     pub(super) fn retain(&mut self, stays: impl Fn(&str) -> bool) {

@@ -70,7 +70,7 @@ impl Verifier {
         Some(Arc::new(Self {
             correct,
             cache_file,
-            wrong: LoginCache::new(if remembered == 0 { 0 } else { WRONG_PASSWORD_CACHE_SIZE })?,
+            wrong: LoginCache::new(WRONG_PASSWORD_CACHE_SIZE)?,
             threads: if threads == 0 { cores() } else { threads },
             max_waiting,
             checks: Mutex::default(),

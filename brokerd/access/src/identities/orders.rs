@@ -30,6 +30,8 @@ pub enum Refusal {
     /// There is no earlier credential to return to.
     #[error("no rotation to roll back: the old credential is revoked, or expired more than 7 days ago")]
     NoRotation,
+    #[error("it logs in with a certificate, and has no secret to rotate: renew it with `users rotate --certificate`")]
+    HasNoSecret,
     /// Somebody else has changed the row since the caller read it.
     #[error("it was changed in the meantime: read it again")]
     Changed,
@@ -53,7 +55,7 @@ pub struct NewCredential {
     pub not_before: u64,
     /// Valid until then, in microseconds since 1970; 0 is forever.
     pub not_after: u64,
-    /// Replaces the valid credentials after this overlap.
+    /// Replaces the valid credentials of its kind after this overlap: secrets, or certificates.
     pub replaces: Option<Overlap>,
 }
 
@@ -103,10 +105,7 @@ pub fn add(row: &mut Row, stamp: Stamp, new: NewCredential) -> Result<(), Refusa
         return Err(Refusal::TooMany);
     }
     let overlap = new.replaces.unwrap_or_default();
-    let replaces = match new.replaces {
-        Some(_) => standing.iter().filter(|one| is_valid_at(row, one, now)).map(|one| one.id.clone()).collect(),
-        None => Vec::new(),
-    };
+    let replaces = if new.replaces.is_some() { replaced_by(row, new.kind, now)? } else { Vec::new() };
     row.credentials.push(Credential {
         id: new.id,
         made: now,
@@ -123,6 +122,23 @@ pub fn add(row: &mut Row, stamp: Stamp, new: NewCredential) -> Result<(), Refusa
         ..Credential::default()
     });
     Ok(())
+}
+
+const fn is_certificate(kind: Kind) -> bool {
+    matches!(kind, Kind::Certificate | Kind::PublicKey)
+}
+
+/// The ids of the credentials that a rotation ends. A secret never ends a certificate. A user's first certificate ends
+/// its secrets, because it moves the device to certificates.
+fn replaced_by(row: &Row, kind: Kind, now: u64) -> Result<Vec<String>, Refusal> {
+    let valid = row.credentials.iter().filter(|one| is_valid_at(row, one, now));
+    let (certificates, secrets): (Vec<_>, Vec<_>) = valid.partition(|one| is_certificate(one.kind()));
+    let replaced = match kind {
+        Kind::Secret if secrets.is_empty() && !certificates.is_empty() => return Err(Refusal::HasNoSecret),
+        _ if is_certificate(kind) && !certificates.is_empty() => certificates,
+        _ => secrets,
+    };
+    Ok(replaced.into_iter().map(|one| one.id.clone()).collect())
 }
 
 /// Revokes the unused credential of an earlier rotation with this label. Its secret may be lost, so the rotation is
@@ -208,7 +224,8 @@ pub fn replace(row: &mut Row, stamp: Stamp, about: About, new: Option<NewCredent
     if row.credentials.iter().any(is_it) {
         return Ok(());
     }
-    revoke(row, None)?;
+    let is_replaced = |one: &&mut Credential| is_certificate(one.kind()) == is_certificate(new.kind);
+    row.credentials.iter_mut().filter(is_replaced).for_each(|one| one.fate = Fate::Revoked.into());
     add(row, stamp, new)
 }
 

@@ -1,8 +1,8 @@
-//! Restricted users may do only what a rule allows. Unrestricted users may do everything until a rule applies to them.
-//! The previous release had only unrestricted users, which stay so until their groups change. New users are restricted.
+//! Restricted users may do only what a rule allows. With `auth.unrestricted_users`, the others may do everything until
+//! a rule applies to them. Users are unrestricted if they were created with that key, or by version 0.1.0.
 //!
 //! A restricted user is marked by a group with an empty name. Nobody can create that group, and members of a missing
-//! group may do only what other rules allow. So nodes of the previous release restrict such a user too.
+//! group may do only what other rules allow.
 
 use proto::identities::About;
 

@@ -143,6 +143,9 @@ impl Table {
             self.newest.send_replace(edited);
         }
         self.groups_version += u64::from(key.starts_with([Kind::Group.letter(), Kind::Everybody.letter()]));
+        if key.starts_with(Kind::Group.letter()) {
+            self.needs_review.insert(key.into()); // tokens and users can name a group before it exists
+        }
         if key.starts_with([Kind::Client, Kind::UserName, Kind::Everybody].map(Kind::letter)) {
             self.has_client_rules = true;
             self.needs_review.insert(key.into()); // even the first such rules can affect connected clients

@@ -65,14 +65,6 @@ pub fn check_durability(commit: &str) -> Option<Finding> {
     (commit == "none").then(|| Finding::warning("store_promise", what, why, CHECK_CONFIG))
 }
 
-#[must_use]
-pub fn unrestricted() -> Finding {
-    let what = "clients of a token, an HTTP service or a database get every topic if no rule applies to them";
-    let why = "any valid token without rules can subscribe to #. Give the clients their rules, set authz.no_match to \
-               deny, and reload";
-    Finding::warning("unrestricted_clients", what.to_owned(), why, "brokerctl conf show authz")
-}
-
 /// Reports a source of logins or permissions that gives no clear answer. `key` is its part of the configuration.
 #[doc(hidden)]
 pub fn backend(key: &str, place: &str, cause: &str) -> Finding {

@@ -312,7 +312,7 @@ impl ThisNode {
                 bans::handle_command(self.identities.as_ref(), order).await
             }
             Question::Bans(list) => bans::list(self.identities.as_ref(), &list),
-            Question::Identities(ask) => user_list::list(self.identities.as_ref(), &ask),
+            Question::Identities(ask) => user_list::list(self.identities.as_ref(), &ask, self.allows_unrestricted()),
             Question::IdentityImport(rows) => {
                 self.spawn_change(|table, may_be_free| user_import::import(table, rows, may_be_free)).await
             }

@@ -197,7 +197,10 @@ fn apply_command(
         What::Rotate => {
             orders::drop_unused(row, &order.label);
             let micros = |millis: u64| millis.saturating_mul(1000);
-            let overlap = Overlap { keep_old: micros(order.keep_old_ms), until: micros(order.old_until) };
+            let mut overlap = Overlap { keep_old: micros(order.keep_old_ms), until: micros(order.old_until) };
+            if !order.hash.is_empty() && overlap == Overlap::default() {
+                overlap.until = stamp.hlc; // a leaked password must not work until its owner logs in
+            }
             changed = add_credential(order, proof, row, stamp, Some(overlap))?;
         }
         What::RollBack => changed.credential = orders::roll_back(row, stamp)?,

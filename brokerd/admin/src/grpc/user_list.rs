@@ -9,19 +9,19 @@ use proto::admin::{IdentityQuestion, NodeAnswer};
 use super::answer::{UNSUPPORTED, refusal, single_page};
 use super::identities::{MAX_ROWS, NO_USER_DB, parse_kind};
 
-pub(super) fn list(table: Option<&Identities>, ask: &IdentityQuestion) -> NodeAnswer {
+pub(super) fn list(table: Option<&Identities>, ask: &IdentityQuestion, may_be_free: bool) -> NodeAnswer {
     let Some(table) = table else { return refusal(NO_USER_DB) };
     let Some(kind) = parse_kind(&ask.kind) else { return refusal(UNSUPPORTED) };
     let now = table.now();
     if !ask.name.is_empty() {
         let row = Key::of_tenant(kind, &ask.tenant, &ask.name).ok().and_then(|key| Some((table.get(&key)?, key)));
-        let rows = row.map(|(row, key)| to_wire(table, &key, row, now)).into_iter().collect();
+        let rows = row.map(|(row, key)| to_wire(table, &key, row, now, may_be_free)).into_iter().collect();
         return single_page(Answer::Identities(wire::Identities { rows, next: String::new() }));
     }
     let limit = if ask.limit == 0 { MAX_ROWS } else { (ask.limit as usize).min(MAX_ROWS) };
     let (rows, next) = table.page(kind, &ask.tenant, &ask.after, limit);
     let wanted = rows.into_iter().filter(|(_, row)| matches_query(ask, row, now));
-    let rows = wanted.map(|(key, row)| to_wire(table, &key, row, now)).collect();
+    let rows = wanted.map(|(key, row)| to_wire(table, &key, row, now, may_be_free)).collect();
     single_page(Answer::Identities(wire::Identities { rows, next: next.unwrap_or_default() }))
 }
 
@@ -35,13 +35,13 @@ fn matches_query(ask: &IdentityQuestion, row: &Row, now: u64) -> bool {
         && (ask.ends_within_ms == 0 || standing().any(ends_soon))
 }
 
-fn to_wire(table: &Identities, key: &Key, row: Row, now: u64) -> wire::Identity {
+fn to_wire(table: &Identities, key: &Key, row: Row, now: u64, may_be_free: bool) -> wire::Identity {
     let tokens_before = table.tokens_before(&identities::full_name(&key.tenant, &key.name)) / 1000;
     let credentials = row.credentials.iter().map(|one| credential_view(&row, one, now)).collect();
     let edited = row.edited.unwrap_or_default();
     let is_disabled = identities::is_disabled(&row);
     let about = row.about.unwrap_or_default();
-    let is_unrestricted = key.kind == Kind::Identity && is_unrestricted(table, key, &about);
+    let is_unrestricted = may_be_free && key.kind == Kind::Identity && is_unrestricted(table, key, &about);
     let groups = identities::groups(&about).cloned().collect();
     let About { label, rules, client_ids, messages_rate, bytes_rate, .. } = about;
     wire::Identity {

@@ -48,7 +48,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     Ok(answer::ok(&user.credentials.iter().map(credential).collect::<Vec<_>>()))
 }
 
-/// Creates a secret that replaces the others after its first use.
+/// Creates a secret that replaces the other secrets and passwords after its first use.
 pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     if !call.body.is_empty() {

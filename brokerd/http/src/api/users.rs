@@ -179,11 +179,15 @@ pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
     if changed.why.is_empty() { Ok(()) } else { Err(ApiError::bad_request(changed.why)) }
 }
 
-/// Adds the new password before it revokes the old ones, so that the user is never locked out.
+/// Adds the new password before it revokes the old ones, so that the user is never locked out. Certificates stay.
 async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), ApiError> {
     let end_old = |order: &mut IdentityOrder| (order.hash, order.old_until) = (hash, wall_millis());
     check_result(execute(node, &to.tenant, What::Rotate, &to.name, end_old).await?)?;
-    for old in to.credentials.iter().filter(|old| old.state != "revoked") {
+    for old in to
+        .credentials
+        .iter()
+        .filter(|old| old.state != "revoked" && !matches!(&*old.kind, "certificate" | "public_key"))
+    {
         execute(node, &to.tenant, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use crate::ReasonCode;
 use crate::packet::{Subscription, SubscriptionOptions};
 use crate::{text, topic};
 
-/// An active subscription.
+/// A subscription of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     /// The filter as the client wrote it, but with `$queue/` expanded: see [`topic::expand_queue`].
@@ -23,6 +23,9 @@ pub struct Granted {
     ///
     /// The session never reuses a serial. The next session in the same slot does so with a chance of one in millions.
     pub serial: u32,
+    /// Whether the client has lost its permission. The subscription then counts only for the session's limits, and only
+    /// [`super::Session::suspended_subscriptions`] shows it.
+    pub is_suspended: bool,
 }
 
 impl Granted {
@@ -74,6 +77,8 @@ pub(super) struct Subscriptions {
     pub(super) pending_subacks: u16,
     /// Whether a filter has had a control character. The client's library then accepts them.
     pub(super) has_control_character: bool,
+    /// False if no subscription is suspended.
+    may_have_suspended: bool,
 }
 
 impl super::Session {
@@ -92,6 +97,31 @@ impl super::Session {
     #[must_use]
     pub fn subscription_to(&self, filter: &str) -> Option<&Granted> {
         self.subscription(self.subscriptions.table.find(&topic::expand_queue(filter))?)
+    }
+
+    /// Makes a subscription inactive, until [`Self::resume_subscriptions`] or until the client ends or repeats it. The caller
+    /// removes it from the index.
+    pub fn suspend_subscription(&mut self, serial: u32) {
+        let subscriptions = &mut self.subscriptions;
+        if let Some(granted) = subscriptions.table.get_mut(serial).filter(|granted| !granted.is_suspended) {
+            granted.is_suspended = true;
+            subscriptions.shared_or_exclusive -= u32::from(granted.concerns_others());
+            subscriptions.may_have_suspended = true;
+        }
+    }
+
+    /// The subscriptions that wait for their permission. Returns at once if there never were any.
+    pub fn suspended_subscriptions(&self) -> impl Iterator<Item = &Granted> {
+        self.subscriptions.suspended()
+    }
+
+    /// Makes suspended subscriptions anew, as [`Self::request`] does.
+    pub fn resume_subscriptions(&mut self, suspended: &[Granted], limits: &SessionLimits) -> Vec<Requested> {
+        let resume = |granted: &Granted| {
+            let asked = Subscription { filter: &granted.filter, options: granted.options };
+            self.subscriptions.subscribe_one(&asked, granted.id, limits)
+        };
+        suspended.iter().map(resume).collect()
     }
 
     /// Gives a subscription its former options back, because the caller has refused the new ones.
@@ -126,6 +156,7 @@ impl Subscriptions {
             shared_or_exclusive: 0,
             pending_subacks: 0,
             has_control_character: false,
+            may_have_suspended: false,
         }
     }
 
@@ -137,6 +168,10 @@ impl Subscriptions {
             // Earlier versions stored `$queue/filter` as a plain filter, perhaps beside its long form.
             if let Cow::Owned(expanded) = topic::expand_queue(&one.filter) {
                 (one.filter, one.options.no_local) = (expanded.into(), false);
+            }
+            // A node of 0.5.0 keeps a suspended subscription in the record when its client subscribes again.
+            if restored.may_have_suspended {
+                restored.remove(&one.filter);
             }
             if !one.is_shared() || restored.table.find(&one.filter).is_none() {
                 restored.insert(one);
@@ -166,8 +201,11 @@ impl Subscriptions {
     fn subscribe_one(&mut self, asked: &Subscription<'_>, id: u32, limits: &SessionLimits) -> Requested {
         let refused = |reason| Requested { outcome: Err(reason), is_new: false };
         if let Some(known) = self.table.find(asked.filter).and_then(|serial| self.table.get_mut(serial)) {
-            (known.options, known.id) = (asked.options, id);
-            return Requested { outcome: Ok(known.clone()), is_new: false };
+            if !known.is_suspended {
+                (known.options, known.id) = (asked.options, id);
+                return Requested { outcome: Ok(known.clone()), is_new: false };
+            }
+            self.remove(asked.filter);
         }
         if limits.capabilities.exclusive && self.has_exclusive_conflict(asked.filter) {
             return refused(ReasonCode::TopicFilterInvalid); // the index allows one subscription per session and filter
@@ -180,7 +218,7 @@ impl Subscriptions {
         };
         self.serials = serials;
         let serial = self.first_serial.wrapping_add(serials);
-        let granted = Granted { filter: asked.filter.into(), options: asked.options, id, serial };
+        let granted = Granted { filter: asked.filter.into(), options: asked.options, id, serial, is_suspended: false };
         self.insert(granted.clone());
         Requested { outcome: Ok(granted), is_new: true }
     }
@@ -195,7 +233,8 @@ impl Subscriptions {
     }
 
     fn insert(&mut self, granted: Granted) {
-        self.shared_or_exclusive += u32::from(granted.concerns_others());
+        self.shared_or_exclusive += u32::from(granted.concerns_others() && !granted.is_suspended);
+        self.may_have_suspended |= granted.is_suspended;
         self.has_control_character |= text::has_control_character(&granted.filter);
         self.table.push(granted);
     }
@@ -209,16 +248,16 @@ impl Subscriptions {
 
     pub(super) fn remove(&mut self, filter: &str) -> Option<Granted> {
         let gone = self.table.remove(self.table.find(&topic::expand_queue(filter))?)?;
-        self.shared_or_exclusive -= u32::from(gone.concerns_others());
+        self.shared_or_exclusive -= u32::from(gone.concerns_others() && !gone.is_suspended);
         Some(gone)
     }
 
     pub(super) fn get(&self, serial: u32) -> Option<&Granted> {
-        self.table.get(serial)
+        self.table.get(serial).filter(|granted| !granted.is_suspended)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.table.len()
+        self.table.len() - self.suspended().count()
     }
 
     /// The subscriptions that affect other clients. Returns at once if there are none.
@@ -234,7 +273,11 @@ impl Subscriptions {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Granted> {
-        self.table.iter()
+        self.table.iter().filter(|granted| !granted.is_suspended)
+    }
+
+    fn suspended(&self) -> impl Iterator<Item = &Granted> {
+        self.table.iter().take_while(|_| self.may_have_suspended).filter(|granted| granted.is_suspended)
     }
 }
 
@@ -242,7 +285,8 @@ impl Subscriptions {
 fn legacy_queue_filters_are_restored_as_shared() {
     let options = SubscriptionOptions { no_local: true, ..SubscriptionOptions::default() };
     let stored = ["$queue/a", "$share/$queue/a", "$queue/b/#", "$queue/"].into_iter().zip(1..);
-    let stored = stored.map(|(filter, serial)| Granted { filter: filter.into(), options, id: 0, serial });
+    let stored =
+        stored.map(|(filter, serial)| Granted { filter: filter.into(), options, id: 0, serial, is_suspended: false });
     let mut restored = Subscriptions::restore(stored.collect(), 0, 4);
     let shared: Vec<_> =
         restored.shared_or_exclusive().map(|one| (&*one.filter, one.serial, one.options.no_local)).collect();

@@ -80,6 +80,12 @@ fn ended_member(group: &str, jobs: u64) -> SessionRecord {
     };
     let mut record = record.into_placeholder(0, platform::random());
     let options = SubscriptionOptions { qos: mqtt::Qos::ExactlyOnce, ..SubscriptionOptions::default() };
-    record.subscriptions.push(Granted { filter: group.into(), options, id: 0, serial: SERIAL.get() });
+    record.subscriptions.push(Granted {
+        filter: group.into(),
+        options,
+        id: 0,
+        serial: SERIAL.get(),
+        is_suspended: false,
+    });
     record
 }

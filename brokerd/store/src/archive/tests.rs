@@ -32,6 +32,7 @@ fn record(client: &str) -> Box<SessionRecord> {
         options: mqtt::packet::SubscriptionOptions::default(),
         id: 3,
         serial: 1,
+        is_suspended: false,
     };
     Box::new(SessionRecord {
         client_id: client.into(),

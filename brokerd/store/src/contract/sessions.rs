@@ -12,6 +12,7 @@ fn full_record(client_id: &str) -> SessionRecord {
         },
         id: n,
         serial: n + 1,
+        is_suspended: false,
     };
     SessionRecord {
         subscriptions: (0..200).map(granted).collect(),

@@ -110,7 +110,7 @@ fn read_subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
         retain_as_published: bits & AS_PUBLISHED != 0,
         retain_handling: RetainHandling::from_bits(bits >> 4).ok_or(DecodeError::Malformed)?,
     };
-    Ok(Granted { filter, options, id: reader.varint_u32()?, serial: reader.varint_u32()? })
+    Ok(Granted { filter, options, id: reader.varint_u32()?, serial: reader.varint_u32()?, is_suspended: false })
 }
 
 const fn protocol_level(version: Version) -> u8 {

@@ -52,7 +52,7 @@ fn session() -> SessionRecord {
         detached_at: Some(12),
         principal: Some("me".into()),
         ip: Some([127, 0, 0, 1].into()),
-        subscriptions: vec![Granted { filter: "a/+".into(), options, id: 5, serial: 6 }],
+        subscriptions: vec![Granted { filter: "a/+".into(), options, id: 5, serial: 6, is_suspended: false }],
         will: Some(Will { message: message(), delay: 4, expiry: Some(3) }),
         next_seq: 400,
         first_serial: 1,

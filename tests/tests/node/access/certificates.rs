@@ -65,6 +65,32 @@ async fn connect(
 }
 
 #[tokio::test]
+async fn rotation_of_secrets_leaves_certificates_alone() {
+    let (node, directory) = start(NodeOptions::single("n1"), &["gateway", "meter"]).await;
+    let file = |name: &str| directory.path().join(name).display().to_string();
+    let ctl = async |words: &[&str]| node.ctl().run(words).await;
+    ctl(&["groups", "set", "devices"]).await.ok();
+    for name in ["gateway", "meter"] {
+        ctl(&["users", "add", name, "--group", "devices", "--certificate", &file(&format!("{name}.pem"))]).await.ok();
+    }
+    ctl(&["users", "add", "pump", "--group", "devices"]).await.ok();
+    std::fs::write(file("users.csv"), "user_id,password\nmeter,word\n").unwrap();
+    ctl(&["users", "import", &file("users.csv"), "--replace", "--group", "devices"]).await.ok();
+
+    let single = ctl(&["users", "rotate", "gateway"]).await;
+    assert!(single.code == 1 && single.stderr.contains("no secret to rotate"), "{single:?}");
+    let group = ctl(&["users", "rotate", "--group", "devices", "--secrets", &file("new"), "--at-latest", "0s"]).await;
+    assert!(group.code == 0 && group.stderr.contains("1 users are unchanged"), "{group:?}");
+    let secrets = std::fs::read_to_string(file("new")).unwrap();
+    assert_eq!(["gateway", "meter", "pump"].map(|name| secrets.contains(&format!("\"{name}\""))), [false, true, true]);
+    for name in ["gateway", "meter"] {
+        assert_eq!(connect(&node, &client(directory.path(), name), &Connect::v5(name)).await.0, 0, "{name}");
+    }
+    let old_password = Connect::v5("m").login("meter", "word");
+    assert_eq!(tests::raw::Raw::try_connect(node.mqtt(), &old_password).await.1.code, 0x86);
+}
+
+#[tokio::test]
 async fn revoked_certificate_ends_tls_sessions() {
     let (node, directory) = start(NodeOptions::single("n1"), &["pump", "fan"]).await;
     let (pump, fan) = (client(directory.path(), "pump"), client(directory.path(), "fan"));

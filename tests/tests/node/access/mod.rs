@@ -9,6 +9,7 @@ mod external_auth;
 mod file_encodings;
 mod groups;
 mod import;
+mod properties;
 mod quotas;
 mod remedies;
 mod rules;

@@ -452,10 +452,12 @@ async fn outage_keeps_the_logins_of_tenants_apart() {
 }
 
 #[tokio::test]
-async fn clientid_override_binds_only_if_configured() {
+async fn clientid_override_binds_unless_turned_off() {
     let tokens = Tokens::default();
-    for (is_enforced, of_other) in [("false", 0), ("true", NOT_AUTHORIZED)] {
-        let node = Node::start(tokens.configure(single()).set("auth.enforce_clientid_override", is_enforced)).await;
+    for (options, of_other) in
+        [(single().set("auth.enforce_clientid_override", "false"), 0), (single(), NOT_AUTHORIZED)]
+    {
+        let node = Node::start(tokens.configure(options)).await;
         let pinned = |id| with_token(&tokens, id, &json!({ "clientid_override": "own" }));
         assert_eq!([code(&node, &pinned("own")).await, code(&node, &pinned("other")).await], [0, of_other]);
     }

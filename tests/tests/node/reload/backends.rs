@@ -134,25 +134,52 @@ async fn offline_session_keeps_login_permissions() {
 }
 
 #[tokio::test]
-async fn unrestricted_token_is_reported_or_denied() {
+async fn token_gets_only_what_a_rule_allows() {
     let (files, tokens) = (AuthFiles::new(&["ann"], ""), Tokens::default());
-    let sources = format!("auth.identities = true\nauth.password_file = '{}'\n", files.passwords().display());
-    let sources = sources + &tokens.config_section();
-    let it = ConfiguredNode::start(&sources).await;
-    let is_reported =
-        async || it.node.ctl().run(&["doctor", "--timeout", "30s"]).await.stdout.contains("unrestricted_clients");
-    let mut tom = Raw::connect(it.node.mqtt(), &Connect::v5("t").login("tom", &tokens.issue("tom", None))).await;
-    let mut ann = Raw::connect(it.node.mqtt(), &Connect::v5("a").login("ann", "ann")).await;
-    assert_eq!((tom.subscribe("#", 0).await, is_reported().await), (0, true));
+    let sources = format!("auth.password_file = '{}'\n{}", files.passwords().display(), tokens.config_section());
+    let own_topics = json!({ "acl": [{ "permission": "allow", "action": "all", "topic": "own/#" }] });
+    for (keys, of_file, of_claim, rule) in [
+        ("", 0, 0, "add `allow user tom subscribe #` to `auth.acl_file`"),
+        ("authz.no_match = 'deny'\n", NOT_AUTHORIZED, NOT_AUTHORIZED, "add `allow user tom subscribe #` to"),
+        (
+            "auth.identities = true\n",
+            NOT_AUTHORIZED,
+            NOT_AUTHORIZED,
+            "add `allow all subscribe #` with `brokerctl authz",
+        ),
+    ] {
+        let it = ConfiguredNode::start(&format!("{keys}{sources}")).await;
+        let login =
+            async |id, name, password: &str| Raw::connect(it.node.mqtt(), &Connect::v5(id).login(name, password)).await;
+        let mut plain = login("plain", "tom", &tokens.issue("tom", None)).await;
+        let mut listed = login("listed", "tom", &tokens.issue_with("tom", &own_topics)).await;
+        assert_eq!([plain.subscribe("#", 0).await, listed.subscribe("#", 0).await], [NOT_AUTHORIZED; 2], "{keys}");
+        assert_eq!(listed.subscribe("own/#", 0).await, of_claim, "{keys}");
+        assert_eq!(login("a", "ann", "ann").await.subscribe("#", 0).await, of_file, "{keys}");
+        let shown = it.node.ctl().run(&["clients", "show", "plain"]).await.ok();
+        assert!(shown["refusals"][0]["cause"].as_str().unwrap().contains(rule), "{shown}");
+    }
+}
 
-    let package = include_str!("../../../../config/package/brokerd.toml");
-    let section = package.split("\n\n").find(|part| part.contains("\n[authz]\n")).unwrap();
-    it.reload(&format!("{sources}{section}")).await;
-    ann.publish("a", b"", 1).await;
-    tom.expect_silence().await;
-    assert_eq!((tom.subscribe("#", 0).await, is_reported().await), (NOT_AUTHORIZED, false));
-    it.reload(&format!("{sources}[authz]\nno_match = 'deny'")).await;
-    assert_eq!(ann.try_publish("a", b"").await, NOT_AUTHORIZED);
+async fn connect_at_once(it: &ConfiguredNode, prefix: &str, password: &str) -> Vec<u8> {
+    let mut attempts = tokio::task::JoinSet::new();
+    for number in 0..40 {
+        let (address, connect) = (it.node.mqtt(), Connect::v5(&format!("{prefix}-{number}")).login("site", password));
+        attempts.spawn(async move { Raw::try_connect(address, &connect).await.1.code });
+    }
+    attempts.join_all().await
+}
+
+/// The devices of a site share a user name and an address. One has an old password, and takes a new client id each time.
+#[tokio::test]
+async fn device_with_an_old_password_locks_nobody_out() {
+    let service = Service::start(|body| (if body.contains("old-word") { 403 } else { 204 }, String::new())).await;
+    let files = AuthFiles::new(&["site"], "");
+    for sources in [login(&service, ""), format!("auth.password_file = '{}'", files.passwords().display())] {
+        let it = ConfiguredNode::start(&sources).await;
+        assert_eq!(connect_at_once(&it, "old", "old-word").await, [0x86; 40], "{sources}");
+        assert_eq!(connect_at_once(&it, "new", "site").await, [0; 40], "{sources}");
+    }
 }
 
 #[tokio::test]

@@ -54,6 +54,8 @@ async fn try_sql(kind: Kind, heading: &str, (database, prefix): (&str, &str)) {
     check_parameter_types(&it, with_query).await;
     if kind == Kind::Postgres {
         late_query_is_cancelled(&it, &server, with_query).await;
+    } else {
+        name_has_one_spelling(&it, with_query).await;
     }
     it.reload(&text.replace("\nquery =", "\ntimeout = '1m'\nquery =")).await;
     server.kill();
@@ -64,8 +66,7 @@ async fn try_sql(kind: Kind, heading: &str, (database, prefix): (&str, &str)) {
 }
 
 async fn check_parameter_types(it: &ConfiguredNode, with_query: impl Fn(&str, &str, &str) -> String) {
-    let login =
-        "SELECT 'x' AS password FROM mqtt_user WHERE 7 = ${username} AND CONCAT('id-', ${clientid}) = 'id-other'";
+    let login = "SELECT '7' AS username, 'x' AS password FROM mqtt_user WHERE 7 = ${username} AND CONCAT('id-', ${clientid}) = 'id-other'";
     let rules = "SELECT 'ALLOW' AS permission, 'all' AS action, '#' AS topic FROM mqtt_user WHERE ${retain} = false";
     let login = with_query("auth", login, "timeout = '1m'\npassword_hash = 'plain'\n");
     it.reload(&(login + &with_query("authz", rules, "timeout = '1m'"))).await;
@@ -75,6 +76,22 @@ async fn check_parameter_types(it: &ConfiguredNode, with_query: impl Fn(&str, &s
         [publish(&mut client, "a", 1, false).await, publish(&mut client, "a", 1, true).await],
         [0, NOT_AUTHORIZED]
     );
+}
+
+async fn name_has_one_spelling(it: &ConfiguredNode, with_query: impl Fn(&str, &str, &str) -> String) {
+    for (key, column, wanted) in [
+        ("username", "salt", [0x88; 3]),
+        ("username", "username", [0, 0x86, 0x86]),
+        ("clientid", "salt", [0x88; 3]),
+        ("clientid", "username AS clientid", [0, 0x86, 0x86]),
+    ] {
+        let query = format!("SELECT {column}, 'x' AS password FROM mqtt_user WHERE username = ${{{key}}}");
+        it.reload(&with_query("auth", &query, "timeout = '1m'\npassword_hash = 'plain'\n")).await;
+        for (name, wanted) in ["pump-7", "PUMP-7", "pump-7 "].into_iter().zip(wanted) {
+            let connack = Raw::try_connect(it.node.mqtt(), &Connect::v5(name).login(name, "x")).await.1;
+            assert_eq!(connack.code, wanted, "`{name}` with {query}");
+        }
+    }
 }
 
 async fn late_query_is_cancelled(

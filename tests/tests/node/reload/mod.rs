@@ -14,6 +14,7 @@ mod logins;
 mod lost_permissions;
 mod on_change;
 mod permissions;
+mod restored_permissions;
 mod revocation;
 mod secrets;
 mod unreachable;

@@ -266,7 +266,7 @@ fn shadowed_deny_names_both_lines() {
 #[test]
 fn example_file_matches_its_comments() {
     let example = include_str!("../../../../../config/acl.conf.example");
-    let sensor = client("sensor-7", Some("sensor"));
+    let sensor = client("any", Some("sensor-7"));
     assert!(
         may_publish(example, sensor, "devices/sensor-7/temperature")
             && may_subscribe(example, sensor, "devices/sensor-7/#")
@@ -281,7 +281,11 @@ fn example_file_matches_its_comments() {
         may_subscribe(example, client("x", Some("admin")), "#")
             && may_publish(example, client("x", Some("admin")), "anything")
     );
-    assert!(may_subscribe(example, ANN, "$SYS/broker/uptime") && !may_subscribe(example, ANN, "#"));
+    assert!(may_subscribe(example, client("x", Some("admin")), "$SYS/#"));
+    assert!(!may_subscribe(example, ANN, "$SYS/broker/uptime") && !may_subscribe(example, ANN, "#"));
+    for user in ["dashboard", "sensor-8"] {
+        assert!(!may_subscribe(example, client("sensor-7", Some(user)), "devices/sensor-7/secret/key"), "{user}");
+    }
 }
 
 /// Topics of up to four levels. Their levels are the letters of the filters, a letter that no filter has, and two

@@ -72,32 +72,28 @@ proptest! {
         let explain = |rules: &Policy| rules.explain("c", "ann", [127, 0, 0, 1].into(), action);
         let (explained, wanted) = (explain(&rules), explain(&one));
         prop_assert_eq!(explained.rule.as_ref().map(|rule| &rule.text), wanted.rule.as_ref().map(|rule| &rule.text));
-        // If the rules for everybody only deny, everything else stays allowed.
-        let [client, name, own, group, all] = &lists;
-        let is_open = [client, name, own, group].iter().all(|list| list.is_empty())
-            && all.iter().all(|line| line.starts_with("deny"));
-        prop_assert_eq!(explained.is_allowed, if wanted.rule.is_none() && is_open { true } else { wanted.is_allowed });
+        prop_assert_eq!(explained.is_allowed, wanted.is_allowed);
         prop_assert_eq!(rules.authorize("c", &log_in_ann(&rules), action), explained.is_allowed, "what its session holds");
     }
 }
 
 #[test]
 fn client_rules_bind_anonymous_clients_until_deleted() {
-    let rules = policy_with([vec!["deny all publish a"], vec![], vec![], vec![], vec!["deny all publish b"]]);
+    let rules = policy_with([vec!["deny all publish a"], vec![], vec![], vec![], vec!["allow all publish a x"]]);
     let mut guest = Identity::proven(Principal::Anonymous.into(), [127, 0, 0, 1].into());
     let may = |guest: &Identity| ["a", "b", "x"].map(|topic| rules.authorize("c", guest, Action::Publish(topic)));
     rules.add_client_rules("other", &mut guest);
     assert_eq!(may(&guest), [true, false, true]);
     for _ in 0..2 {
         rules.renew_client_rules("c", &mut guest);
-        assert_eq!(may(&guest), [false, false, false], "who has rules of its own may do what they allow");
+        assert_eq!(may(&guest), [false, false, true], "the rules of its id come first");
     }
     let rows = &rules.user_db.as_ref().unwrap().rows;
     for (kind, name) in [(Kind::Client, "c"), (Kind::Everybody, EVERYBODY)] {
         change(rows, kind, name, |row, _| orders::delete(row));
     }
     rules.add_client_rules("c", &mut guest);
-    assert_eq!(may(&guest), [true; 3]);
+    assert_eq!(may(&guest), [false; 3]);
 }
 
 #[test]
@@ -105,7 +101,7 @@ fn rules_of_a_name_apply_to_users_of_other_sources() {
     let rules = policy_with([vec![], vec!["allow all publish a"], vec![], vec![], vec![]]);
     let mut others = Identity::proven(Principal::User("ann".into()).into(), [127, 0, 0, 1].into());
     let may = |identity: &Identity| ["a", "b"].map(|topic| rules.authorize("x", identity, Action::Publish(topic)));
-    assert_eq!(may(&others), [true; 2]);
+    assert_eq!(may(&others), [false; 2]);
     rules.renew_client_rules("x", &mut others);
     assert_eq!(may(&others), [true, false]);
     let mut of_tenant = Identity::proven(Principal::User("acme\0ann".into()).into(), [127, 0, 0, 1].into());

@@ -183,7 +183,7 @@ impl Access {
         }
         accepted().iter().for_each(|it| login.accepted.remove(&it.owner));
         if is_refused(&verdict) {
-            if !is_counted {
+            if !is_counted && self.is_new_guess(given) {
                 self.0.throttle.record_new_failure(guesser);
             }
             login.refused.put(refusal, (Instant::now(), verdict.clone()));
@@ -209,9 +209,7 @@ async fn query_login(
 ) -> Result<LoginReply, Failure> {
     let reply = login.backend.query(request).await?;
     let strictness = Strictness::of(rules);
-    match response::parse_reply(&reply, &login.settings, given.username.as_deref(), strictness)
-        .map_err(Failure::Down)?
-    {
+    match response::parse_reply(&reply, &login.settings, given, strictness).map_err(Failure::Down)? {
         LoginReply::Verdict(Verdict::Allow(statement)) if !statement.groups.is_empty() && rules.user_db.is_none() => {
             Ok(LoginReply::Unclear(
                 "its answer contains groups, which need the user database: set auth.identities = true".into(),

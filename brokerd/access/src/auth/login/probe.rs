@@ -12,7 +12,7 @@ pub(in crate::auth) async fn run(
     strictness: Strictness,
 ) -> Result<(), String> {
     let reply = login.backend.probe(&Placeholders { client: &client, scope: None, topic: None }).await?;
-    match response::parse_reply(&reply, &login.settings, client.username.as_deref(), strictness)? {
+    match response::parse_reply(&reply, &login.settings, &client, strictness)? {
         response::LoginReply::Unclear(why) => Err(why),
         _ => Ok(()),
     }

@@ -1,6 +1,6 @@
 //! Interprets a backend's reply to a login request. An error means that the backend failed to answer the request.
 
-use brokerd_config::{AuthLogin, PasswordHash};
+use brokerd_config::{AuthLogin, BackendKind, PasswordHash};
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use serde_json::Value;
@@ -14,7 +14,7 @@ use crate::auth::jwt::token::parse_groups;
 use crate::auth::login_acl::{self, LoginAcl};
 use crate::auth::permissions::has_result;
 use crate::auth::scope::{Attributes, scalar_text};
-use crate::auth::{Denied, Policy};
+use crate::auth::{Credentials, Denied, Policy};
 
 /// The year 5138. A later `expire_at` is in milliseconds, and would never take effect.
 const MAX_EXPIRY: u64 = 100_000_000_000;
@@ -66,7 +66,7 @@ impl Strictness {
 pub(super) fn parse_reply(
     reply: &Reply,
     settings: &AuthLogin,
-    username: Option<&str>,
+    client: &Credentials,
     strictness: Strictness,
 ) -> Result<LoginReply, String> {
     let is_strict = strictness.is_strict;
@@ -86,7 +86,7 @@ pub(super) fn parse_reply(
         Reply::TooLarge(why) => Ok(LoginReply::Unclear(why.clone())),
         Reply::WrongType => Ok(LoginReply::Verdict(Verdict::Ignore)),
         Reply::Rows(rows) => {
-            let parsed = parse_rows(rows, settings.password_hash, username, strictness);
+            let parsed = parse_rows(rows, settings, client, strictness);
             Ok(parsed.unwrap_or_else(LoginReply::Unclear))
         }
     }
@@ -150,8 +150,8 @@ fn parse_http(status: StatusCode, body: &[u8], is_strict: bool) -> Result<Verdic
 
 fn parse_rows(
     rows: &Rows,
-    format: PasswordHash,
-    username: Option<&str>,
+    settings: &AuthLogin,
+    client: &Credentials,
     Strictness { is_strict, needs_lower_case }: Strictness,
 ) -> Result<LoginReply, String> {
     let Some(row) = rows.rows.first() else { return Ok(LoginReply::Verdict(Verdict::Ignore)) };
@@ -160,10 +160,25 @@ fn parse_rows(
     let name = ["password_hash", "password"].into_iter().find(has);
     let name = name.ok_or("its answer has no column `password_hash`: name one so, with AS")?;
     // MySQL finds `ann` for `ANN ` too, which would then escape the rules and bans for `ann`.
-    if get("username")?.zip(username).is_some_and(|(stored, given)| stored != given.as_bytes()) {
-        return Ok(LoginReply::Verdict(Verdict::Deny));
+    let backend = &settings.backend;
+    let key = ["username", "clientid"].into_iter().find(|name| backend.uses(name));
+    if let Some(key) = key.filter(|_| backend.kind == BackendKind::Mysql)
+        && get(key)?.is_none()
+    {
+        return Err(format!(
+            "its answer has no column `{key}`, and MySQL also finds a name in other letter case: add the column that the \
+             query compares with ${{{key}}} to its SELECT, as `{key}`"
+        ));
     }
-    let hash = get(name)?.unwrap_or_default();
+    let client_id = (key == Some("clientid")).then_some(&*client.client_id);
+    for (column, given) in [("username", client.username.as_deref()), ("clientid", client_id)] {
+        if let Some(given) = given
+            && get(column)?.is_some_and(|stored| stored != given.as_bytes())
+        {
+            return Ok(LoginReply::Verdict(Verdict::Deny));
+        }
+    }
+    let (format, hash) = (settings.password_hash, get(name)?.unwrap_or_default());
     let is_hexadecimal = !matches!(format, PasswordHash::Auto | PasswordHash::Plain);
     if needs_lower_case && is_hexadecimal && hash.iter().any(u8::is_ascii_uppercase) {
         return Err(

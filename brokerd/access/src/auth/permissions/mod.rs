@@ -93,7 +93,7 @@ impl AuthzSources {
             });
         }
         let has_backends = !config.backends.is_empty();
-        let restricts = has_backends || matches!(config.no_match, NoMatch::Deny | NoMatch::DenyExternal);
+        let restricts = has_backends || config.no_match == NoMatch::Deny;
         let fallback = self.fallback.clone().or_else(|| FallbackCache::new(auth.cache_size).map(Arc::new));
         let fallback = fallback.filter(|_| !config.stale_for.is_zero());
         Ok(Self { config: config.clone(), order: order.into(), has_backends, restricts, fallback })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
-use mqtt::session::{Delivery, MessageMeta, SessionSnapshot, Stage};
+use mqtt::session::{Delivery, Granted, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, PacketId, Time};
 use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
@@ -15,7 +15,7 @@ use crate::worker::sessions::former_groups::{self, Membership};
 use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::stored_history::{self, StoredHistory};
 use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
-use crate::worker::sessions::{open_gaps, stored_tenant, unsent_jobs, user_stamp};
+use crate::worker::sessions::{open_gaps, stored_tenant, suspended, unsent_jobs, user_stamp};
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
@@ -64,6 +64,7 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
 pub(crate) struct RecordExtras {
     pub(crate) replays: RetainedReplays,
     pub(crate) former_groups: Vec<Membership>,
+    pub(crate) suspended: Vec<Granted>,
     pub(crate) unsent_jobs: Vec<PacketId>,
     pub(crate) unreleased_ids: UnreleasedIds,
     pub(crate) gap_marks: Vec<mqtt::MessageId>,
@@ -78,6 +79,7 @@ impl RecordExtras {
         Self {
             replays: RetainedReplays::take_from(record),
             former_groups: former_groups::take_from(record),
+            suspended: suspended::take_from(record),
             unsent_jobs: unsent_jobs::take_from(record),
             unreleased_ids: UnreleasedIds::take_from(record),
             gap_marks: open_gaps::take_from(record),
@@ -110,6 +112,7 @@ pub(crate) fn to_record(
     };
     entry.replays.add_to(&mut record);
     former_groups::add_to(&mut record, former_groups);
+    suspended::add_to(&mut record, &entry.session);
     unsent_jobs::add_to(&mut record, unsent);
     unreleased_ids::add_to(&mut record, &entry.session);
     stored_tenant::add_to(&mut record, &entry.identity);
@@ -120,7 +123,8 @@ pub(crate) fn to_record(
 }
 
 pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
-    let extras = RecordExtras::take_from(&mut record);
+    let mut extras = RecordExtras::take_from(&mut record);
+    record.subscriptions.append(&mut extras.suspended);
     let identity = identity(record.principal, record.ip);
     let identity = identity.with_stored_tenant(extras.tenant.as_deref()).with_user_stamp(extras.user_stamp);
     let kept = SessionSnapshot {

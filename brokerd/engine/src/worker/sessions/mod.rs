@@ -23,6 +23,7 @@ pub(crate) mod replays;
 pub(crate) mod side_lists;
 pub(crate) mod stored_history;
 pub(crate) mod stored_tenant;
+pub(crate) mod suspended;
 pub(crate) mod table;
 pub(crate) mod timers;
 pub(crate) mod unreleased_ids;

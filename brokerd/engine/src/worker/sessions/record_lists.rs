@@ -20,6 +20,7 @@ pub(super) struct RecordList(&'static str);
 
 pub(super) const RETAINED_CURSORS: RecordList = RecordList("$full-queue/retained/");
 pub(super) const FORMER_GROUPS: RecordList = RecordList("$full-queue/groups/");
+pub(super) const SUSPENDED: RecordList = RecordList("$full-queue/suspended/");
 pub(super) const UNSENT_JOBS: RecordList = RecordList("$full-queue/unsent/");
 pub(super) const ARCHIVED_IDS: RecordList = RecordList("$full-queue/archived/");
 pub(super) const DIGESTS: RecordList = RecordList("$full-queue/digests/");
@@ -54,6 +55,7 @@ impl RecordList {
                 options: SubscriptionOptions::default(),
                 id: LIST_ID,
                 serial: record.first_serial.wrapping_add(serials),
+                is_suspended: false,
             });
         }
     }

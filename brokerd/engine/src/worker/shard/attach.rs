@@ -99,9 +99,9 @@ impl Shard {
         entry.history.record_connect(now, negotiated.username.clone(), &identity.principal);
         entry.clean_start = negotiated.clean_start;
         entry.identity = identity;
+        let needs_review = resumed.is_some() && self.authorizer.must_review(entry);
         self.set_quota(slot);
         let version = negotiated.version;
-        let needs_review = resumed.is_some() && self.authorizer.policy().restricts_subscribers();
         let needs_size_check = limit.is_some() && ended_members::may_have_jobs(self, slot);
         let stored_jobs = self.set_persistent(slot, place, negotiated.session_expiry > 0);
         self.step_session(slot, |session, limits, now, out| {

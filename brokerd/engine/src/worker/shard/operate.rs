@@ -334,8 +334,13 @@ impl Shard {
 
     pub(crate) fn unsubscribe_for_operator(&mut self, slot: Slot, filter: &str) -> bool {
         // Operators also copy filters from a list, where they have their mountpoint.
-        let mounted = self.sessions.at(slot).and_then(|entry| self.find_subscription(slot, &entry.mounted(filter)));
-        let Some(granted) = mounted.or_else(|| self.find_subscription(slot, filter)) else { return false };
+        let Some(entry) = self.sessions.at(slot) else { return false };
+        let find = |filter: &str| {
+            let suspended =
+                || entry.session.suspended_subscriptions().find(|it| *it.filter == *topic::expand_queue(filter));
+            entry.session.subscription_to(filter).or_else(suspended).cloned()
+        };
+        let Some(granted) = find(&entry.mounted(filter)).or_else(|| find(filter)) else { return false };
         self.begin_turn();
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.session.forget_subscription(&granted.filter);

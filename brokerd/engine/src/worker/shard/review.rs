@@ -1,5 +1,8 @@
 //! Reviews sessions after a change of permissions, and when their clients return. A returning client gets no message
 //! until the sources have confirmed its subscriptions. An outage delays a review, and deletes nothing.
+//!
+//! A denial may be an operator's mistake, and MQTT cannot tell a client that its subscription has ended. So a denied
+//! subscription is only suspended, and an offline client's messages stay until it returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +20,8 @@ use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
 use crate::worker::sessions::drops::DropCause;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::handover;
 use crate::worker::shard::reassign::{self, memberships};
-use crate::worker::shard::{Shard, observe};
+use crate::worker::shard::{Shard, exclusive, handover, observe};
 
 /// The pause before failed reviews are repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -55,7 +57,7 @@ impl ReviewCounts {
 }
 
 impl Shard {
-    /// Returns the numbers of ended subscriptions and dropped messages. External sources answer later, and may end more.
+    /// Returns the numbers of suspended subscriptions and dropped messages. External sources answer later, and may deny more.
     pub(super) fn begin_review(&mut self, slot: Slot) -> (u64, u64) {
         if let Some(entry) = self.sessions.at_mut(slot) {
             entry.record_connection(self.authorizer.policy());
@@ -134,7 +136,7 @@ impl Shard {
 
     /// Applies the policy and the cached answers to a session.
     fn apply_permissions(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {
-        let mut findings = self.revoke_denied(slot, offline);
+        let mut findings = self.review_subscriptions(slot, offline);
         if findings.is_conclusive() || findings.is_suspended {
             self.set_on_hold(slot, findings.is_suspended);
         }
@@ -164,38 +166,41 @@ impl Shard {
         findings
     }
 
-    fn revoke_denied(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {
-        let mut findings = ReviewOutcome::default();
-        let Some(entry) = self.sessions.at_mut(slot).filter(|_| self.authorizer.policy().restricts_subscribers())
-        else {
+    fn review_subscriptions(&mut self, slot: Slot, offline: Option<&DecisionCache>) -> ReviewOutcome {
+        let (mut findings, now) = (ReviewOutcome::default(), self.turn.now);
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| self.authorizer.must_review(entry)) else {
             return findings;
         };
-        let denied = self.authorizer.revoke_subscriptions(entry, offline, self.turn.now, &mut findings);
-        if !denied.is_empty() {
+        let (mut allowed, mut denied) = self.authorizer.review_suspended(entry, offline, now, &mut findings);
+        let suspended = self.authorizer.suspend_subscriptions(entry, offline, now, &mut findings);
+        if entry.conn.is_none() && entry.is_moving() {
+            allowed.clear(); // its client is about to connect
+        }
+        let resumed = entry.session.resume_subscriptions(&allowed, &self.shared.settings.session);
+        if !suspended.is_empty() {
             // A revoked member may never acknowledge its messages.
-            let left = self.take_undelivered(slot, memberships(&denied), true);
+            let left = self.take_undelivered(slot, memberships(&suspended), true);
             let jobs = reassign::prepare(self, slot, left);
-            self.unsubscribe(slot, &denied);
+            self.unsubscribe(slot, &suspended);
             if let Some(jobs) = jobs {
                 self.check_queue(slot);
                 handover::send(self, jobs);
             }
-            findings.subscriptions = denied.len() as u64;
+            findings.subscriptions = suspended.len() as u64;
             self.counters.count_many(Counter::AuthorizationRevoked, findings.subscriptions);
         }
-        self.drop_denied_messages(slot, offline, &denied, &mut findings);
+        denied.extend(suspended);
+        self.drop_denied_messages(slot, &denied, &mut findings);
+        if !resumed.is_empty() {
+            let checked = resumed.iter().flat_map(|it| &it.outcome).map(|granted| granted.serial).collect();
+            exclusive::claim_and_activate(self, slot, None, resumed, checked);
+        }
         findings
     }
 
-    fn drop_denied_messages(
-        &mut self,
-        slot: Slot,
-        offline: Option<&DecisionCache>,
-        denied: &[Granted],
-        findings: &mut ReviewOutcome,
-    ) {
-        let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let forbidden = self.authorizer.forbidden_topics(entry, offline, denied, self.turn.now, findings);
+    fn drop_denied_messages(&mut self, slot: Slot, denied: &[Granted], findings: &mut ReviewOutcome) {
+        let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.conn.is_some()) else { return };
+        let forbidden = self.authorizer.forbidden_topics(entry, denied, self.turn.now, findings);
         if forbidden.is_empty() {
             return;
         }
@@ -212,7 +217,7 @@ impl Shard {
         let left = self.take_undelivered(slot, memberships(denied), true);
         self.reassign(slot, left);
         reassign::update_former_groups(self, slot, memberships(denied));
-        self.drop_denied_messages(slot, None, denied, &mut ReviewOutcome::default());
+        self.drop_denied_messages(slot, denied, &mut ReviewOutcome::default());
         self.counters.count_many(Counter::AuthorizationRevoked, denied.len() as u64);
     }
 
@@ -233,7 +238,8 @@ impl Shard {
                 break;
             }
             let Some(entry) = self.sessions.at(slot) else { continue };
-            looked_at += 1 + entry.session.subscriptions().count() + entry.session.depths().2;
+            let subscriptions = entry.session.subscribed() + entry.session.suspended_subscriptions().count();
+            looked_at += 1 + subscriptions + entry.session.depths().2;
             reviewed.add(self.review_session(slot));
         }
         (next, reviewed)

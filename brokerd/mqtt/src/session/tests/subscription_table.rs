@@ -7,7 +7,13 @@ use crate::session::Granted;
 use crate::session::subscription_table::SubscriptionTable;
 
 fn granted(serial: u32) -> Granted {
-    Granted { filter: format!("f/{serial}").into(), options: SubscriptionOptions::default(), id: 0, serial }
+    Granted {
+        filter: format!("f/{serial}").into(),
+        options: SubscriptionOptions::default(),
+        id: 0,
+        serial,
+        is_suspended: false,
+    }
 }
 
 proptest! {

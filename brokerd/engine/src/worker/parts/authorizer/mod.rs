@@ -246,12 +246,12 @@ mod tests {
     }
 
     #[test]
-    fn review_ends_only_denied_subscriptions() {
+    fn review_suspends_only_denied_subscriptions() {
         let (authorizer, mut sessions) = (with_acl("allow all subscribe a\n"), testing::sessions(&["pump"]));
         let (entry, mut findings) = (sessions.at_mut(Slot(0)).unwrap(), ReviewOutcome::default());
         let asked = ["a", "b"].map(|filter| Subscription { filter, options: SubscriptionOptions::default() });
         entry.session.request(asked.into_iter(), &testing::settings().session);
-        let denied = authorizer.revoke_subscriptions(entry, None, Time(0), &mut findings);
+        let denied = authorizer.suspend_subscriptions(entry, None, Time(0), &mut findings);
         assert_eq!(denied.iter().map(|it| &*it.filter).collect::<Vec<_>>(), ["b"]);
         assert_eq!(entry.session.subscriptions().map(|it| &*it.filter).collect::<Vec<_>>(), ["a"]);
         assert!(findings.is_conclusive() && entry.history.refusals()[0].result == "revoked");

@@ -1,8 +1,9 @@
-//! Finds the subscriptions and queued messages that a session may no longer have.
+//! Finds the subscriptions and queued messages that a session may no longer have, and the subscriptions that it may have
+//! again.
 
 use std::cell::LazyCell;
 
-use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, RecheckVerdict};
+use brokerd_access::auth::{Action, AuthzQuery, CacheView, Check, DecisionCache, RecheckVerdict, Verdict};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 use mqtt::trie::Trie;
@@ -16,7 +17,7 @@ use crate::worker::sessions::table::{Sessions, Slot};
 
 #[derive(Default)]
 pub(crate) struct ReviewOutcome {
-    /// The numbers of ended subscriptions and dropped messages.
+    /// The numbers of suspended subscriptions and dropped messages.
     pub(crate) subscriptions: u64,
     pub(crate) messages: u64,
     pub(crate) queries: HashSet<AuthzQuery>,
@@ -88,8 +89,8 @@ impl Authorizer {
         let (mut slot, mut questions) = (from, 0);
         while slot < sessions.slot_count().min(from + PERIODIC_SLOTS_PER_SEC) && questions < PERIODIC_QUERIES_PER_SEC {
             let is_due = |entry: &&Entry| entry.conn.is_some() && !self.policy.has_fresh_answers(&entry.identity);
-            let subscriptions =
-                sessions.at(Slot(slot)).filter(is_due).map_or(0, |it| it.session.subscriptions().count());
+            let count = |entry: &Entry| entry.session.subscribed() + entry.session.suspended_subscriptions().count();
+            let subscriptions = sessions.at(Slot(slot)).filter(is_due).map_or(0, count);
             if subscriptions > 0 {
                 self.reviews.add(Slot(slot), Priority::Connected);
             }
@@ -99,8 +100,13 @@ impl Authorizer {
         true
     }
 
-    /// Removes the denied subscriptions from a session, and returns them.
-    pub(crate) fn revoke_subscriptions(
+    /// Whether the subscriptions and messages of a session depend on permissions.
+    pub(crate) fn must_review(&self, entry: &Entry) -> bool {
+        self.policy.restricts_subscribers() || entry.session.suspended_subscriptions().next().is_some()
+    }
+
+    /// Suspends the denied subscriptions of a session, and returns them.
+    pub(crate) fn suspend_subscriptions(
         &self,
         entry: &mut Entry,
         offline: Option<&DecisionCache>,
@@ -108,7 +114,7 @@ impl Authorizer {
         findings: &mut ReviewOutcome,
     ) -> Vec<Granted> {
         // Only the store knows which unloaded messages belong to a group. The other members must get them, so a shared
-        // subscription ends only when its client returns.
+        // subscription is suspended only when its client returns.
         let is_unloaded = entry.conn.is_none() && entry.session.waiting(0).any(|(.., body)| body.is_none());
         let (known, mut denied, mut causes) = (cached_answers(entry, offline, now), Vec::new(), Vec::new());
         for granted in entry.session.subscriptions().filter(|granted| !(is_unloaded && granted.is_shared())) {
@@ -119,19 +125,43 @@ impl Authorizer {
             }
         }
         for (granted, cause) in denied.iter().zip(causes) {
-            entry.session.forget_subscription(&granted.filter);
+            entry.session.suspend_subscription(granted.serial);
             entry.history.record_refusal("subscribe", topic::abbreviate_queue(&granted.filter), "revoked", &cause);
         }
         denied
     }
 
-    /// The topics of queued messages that the client may not receive. A message stays if a remaining subscription
+    /// Splits the suspended subscriptions into those that are allowed again, and those that are still denied. An outage
+    /// leaves a subscription in neither list, and does not delay the session's other messages.
+    pub(crate) fn review_suspended(
+        &self,
+        entry: &Entry,
+        offline: Option<&DecisionCache>,
+        now: Time,
+        findings: &mut ReviewOutcome,
+    ) -> (Vec<Granted>, Vec<Granted>) {
+        let (known, mut allowed, mut denied) = (cached_answers(entry, offline, now), Vec::new(), Vec::new());
+        for granted in entry.session.suspended_subscriptions() {
+            let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
+            match self.policy.recheck(&check, known) {
+                // Missing information keeps a subscription, but does not bring one back.
+                RecheckVerdict::Allow if self.policy.check(&check, known) == Verdict::Allow => {
+                    allowed.push(granted.clone());
+                }
+                RecheckVerdict::Deny => denied.push(granted.clone()),
+                question @ RecheckVerdict::Ask(_) => _ = findings.record(question),
+                _ => {}
+            }
+        }
+        (allowed, denied)
+    }
+
+    /// The topics of queued messages that a connected client may not receive. A message stays if a remaining subscription
     /// matches it, even if the client could not subscribe to that exact topic. A message of a `denied` subscription is
     /// dropped. Sources are queried about messages of subscriptions that ended earlier.
     pub(crate) fn forbidden_topics(
         &self,
         entry: &Entry,
-        offline: Option<&DecisionCache>,
         denied: &[Granted],
         now: Time,
         findings: &mut ReviewOutcome,
@@ -154,7 +184,7 @@ impl Authorizer {
         let is_denied = |topic: &&str| {
             let verdict = |qos| {
                 let check = entry.access_check(Action::Subscribe(topic), qos, false);
-                self.policy.recheck(&check, cached_answers(entry, offline, now))
+                self.policy.recheck(&check, cached_answers(entry, None, now))
             };
             let is_allowed = |qos| matches!(verdict(qos), RecheckVerdict::Allow);
             match verdict(Qos::AtMostOnce) {

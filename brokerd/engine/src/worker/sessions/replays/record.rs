@@ -44,7 +44,7 @@ mod tests {
             detached_at: None,
             principal: None,
             ip: None,
-            subscriptions: vec![Granted { filter: filter.into(), options, id, serial: 1 }],
+            subscriptions: vec![Granted { filter: filter.into(), options, id, serial: 1, is_suspended: false }],
             will: None,
             next_seq: 1,
             first_serial: 0,

@@ -172,7 +172,7 @@ pub(super) fn session(client_id: &str) -> SessionRecord {
 
 fn subscribed(client_id: &str) -> SessionRecord {
     let options = SubscriptionOptions { qos: Q1, ..SubscriptionOptions::default() };
-    let subscriptions = vec![Granted { filter: "t".into(), options, id: 0, serial: 1 }];
+    let subscriptions = vec![Granted { filter: "t".into(), options, id: 0, serial: 1, is_suspended: false }];
     SessionRecord { subscriptions, first_serial: 1, serials: 1, ..session(client_id) }
 }
 
