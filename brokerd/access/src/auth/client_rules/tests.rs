@@ -106,7 +106,7 @@ fn rules_of_a_name_apply_to_users_of_other_sources() {
     assert_eq!(may(&others), [true, false]);
     let mut of_tenant = Identity::proven(Principal::User("acme\0ann".into()).into(), [127, 0, 0, 1].into());
     rules.renew_client_rules("x", &mut of_tenant);
-    assert_eq!(may(&of_tenant), [true; 2], "another user");
+    assert_eq!(may(&of_tenant), [false; 2], "another user");
 }
 
 #[test]
