@@ -27,8 +27,14 @@ impl AuthFiles {
         files
     }
 
+    /// Users that are in the file already keep their hash, and so their connections.
     pub fn write_users(&self, users: &[&str]) {
-        self.write_password_file(&users.iter().map(|name| password_line(name, FAST_ARGON2_PARAMS)).collect::<String>());
+        let text = std::fs::read_to_string(self.passwords()).unwrap_or_default();
+        let line = |name: &&str| {
+            let former = text.split_inclusive('\n').find(|line| line.starts_with(&format!("{name}:")));
+            former.map_or_else(|| password_line(name, FAST_ARGON2_PARAMS), str::to_owned)
+        };
+        self.write_password_file(&users.iter().map(line).collect::<String>());
     }
 
     /// Adds a user whose password takes about a second to check.

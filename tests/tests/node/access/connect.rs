@@ -20,7 +20,7 @@ async fn login_needs_the_right_password() {
     let files = AuthFiles::new(&["ann"], ALLOW_ALL);
     let node = Node::start(files.node()).await;
     for (version, bad, unauthorised) in [(Version::V31, 4, 5), (Version::V311, 4, 5), (Version::V5, 0x86, 0x87)] {
-        let connect = || Connect::new(version, "c1");
+        let connect = || Connect::new(version, &format!("{version:?}")); // one id would be throttled
         for _ in 0..2 {
             assert_eq!(connack_code(&node, &connect().login("ann", "ann")).await, 0, "{version:?}");
             assert_eq!(connack_code(&node, &connect().login("ann", "wrong")).await, bad, "{version:?}");
@@ -62,7 +62,8 @@ async fn empty_user_name_is_refused_without_anonymous_clients() {
     let node = Node::start(files.node()).await;
     for (version, bad) in [(Version::V31, 4), (Version::V311, 4), (Version::V5, 0x86)] {
         for password in ["", "ann"] {
-            assert_eq!(connack_code(&node, &Connect::new(version, "c1").login("", password)).await, bad, "{version:?}");
+            let connect = Connect::new(version, &format!("{version:?}")).login("", password);
+            assert_eq!(connack_code(&node, &connect).await, bad, "{version:?}");
         }
     }
 }

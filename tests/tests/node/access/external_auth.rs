@@ -97,7 +97,7 @@ async fn token_acl_limits_permissions() {
     let nameless = json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(key.der_bytes()) });
     std::fs::write(&path, json!({ "keys": [nameless] }).to_string()).unwrap();
     let options = NodeOptions::single("n1").set("auth.jwt.keys", &path).set("auth.jwt.issuer", "https://id");
-    let node = Node::start(options.set("auth.jwt.audience", "mqtt")).await;
+    let node = Node::start(options.set("auth.jwt.audience", "mqtt").set("authz.no_match", "allow")).await;
     let with = |acl: Value| {
         let mut claims = claims("pump", 3600);
         claims["acl"] = acl;

@@ -54,15 +54,19 @@ async fn user_without_group_has_no_permissions() {
     assert!(unknown.code == 4 && unknown.stderr.contains("no group `pumps`"), "{unknown:?}");
 }
 
-/// With `auth.unrestricted_users`, a node creates the same rows as the previous release.
+/// With `auth.unrestricted_users`, a node creates the same rows as version 0.1.0.
 #[tokio::test]
-async fn users_of_previous_release_keep_permissions() {
+async fn users_are_unrestricted_only_with_the_key() {
     let data = tempfile::tempdir().unwrap();
     let options = || options().set("node.data_dir", &data.path().display().to_string());
     let mut former = Node::start(options().set("auth.unrestricted_users", "true")).await;
     let added = ctl(&former, "users add old").await;
     former.terminate().await;
-    let node = Node::start(options()).await;
+    let mut node = Node::start(options()).await;
+    assert_eq!(connect(&node, "old", &added).await.subscribe("#", 1).await, 0x87);
+    assert_eq!(ctl(&node, "users show old").await["unrestricted"], false);
+    node.terminate().await;
+    let node = Node::start(options().set("auth.unrestricted_users", "true")).await;
     let _rules = add_devices_group(&node).await;
     ctl(&node, "users limit old --messages-rate 1000").await;
     let mut old = connect(&node, "old", &added).await;

@@ -436,6 +436,7 @@ async fn outage_keeps_the_logins_of_tenants_apart() {
     let answer = |org: &str| json!({ "result": "allow", "client_attrs": { "org": org } }).to_string();
     let logins = Service::start(move |body| (200, answer(if body.contains("acme-") { "acme" } else { "bolt" }))).await;
     let options = single().set("auth.http.url", &logins.url()).set("auth.http.on_down", "cached");
+    let options = options.set("authz.no_match", "allow");
     let options = options.set("listeners.tcp.default.tenant", "${client_attrs.org}");
     let node = Node::start(mounted(options.set("tenants.separate_client_ids", "true"), "${tenant}/")).await;
     let connect = |password| Connect::v5("gw-1").login("ann", password);

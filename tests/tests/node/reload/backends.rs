@@ -206,7 +206,7 @@ async fn mistakes_are_refused_with_their_key() {
 #[tokio::test]
 async fn abandoned_login_publishes_without_takeover() {
     let (service, mut requests) = Service::with_manual_responses().await;
-    let it = ConfiguredNode::start(&login(&service, "")).await;
+    let it = ConfiguredNode::start(&format!("authz.no_match = 'allow'\n{}", login(&service, ""))).await;
     let mut late = Vec::new();
     for (id, message) in [("device", Vec::new()), ("sleepy", PublishOut::new("a", b"", 0, 0).encode(Version::V5))] {
         let mut client = Raw::open(it.node.mqtt(), Version::V5).await;

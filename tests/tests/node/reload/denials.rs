@@ -59,7 +59,7 @@ async fn restored_session_loses_nothing_for_values_that_it_lacks() {
     let config = "persistence.backend = 'disk'\nauth.identities = true\n\
                   [listeners.tcp.default]\ntenant = 'acme'\nallow_anonymous = true\n";
     let mut it = ConfiguredNode::start(config).await;
-    let rules = secret_file("deny all subscribe ${tenant}/set\n");
+    let rules = secret_file("deny all subscribe ${tenant}/set\nallow all all #\n");
     it.node.ctl().run(&["authz", "rules", "all", rules.path().to_str().unwrap()]).await.ok();
     let connect = Connect::v5("reader").persistent();
     let mut reader = Raw::connect(it.node.mqtt(), &connect).await;

@@ -84,7 +84,7 @@ async fn subscription_resumes_when_its_group_or_the_open_default_returns() {
     let added = node.ctl().run(&["users", "add", "bob", "--group", "readers"]).await.ok();
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("b").login("bob", added["secret"].as_str().unwrap())).await;
     client.subscribe("meters/#", 1).await;
-    node.ctl().run(&["groups", "delete", "readers", "--yes"]).await.ok();
+    node.ctl().run(&["groups", "delete", "readers"]).await.ok();
     assert_eq!(client.try_publish("meters/1", b"denied").await, NOT_AUTHORIZED);
     set_group().await;
     client.publish("meters/1", b"allowed", 1).await;
