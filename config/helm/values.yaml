@@ -24,6 +24,7 @@ cluster:
   existingSecret: ""
 
 # MQTT users. Each has a `password`, or a `passwordHash` as `brokerctl passwd` writes it. `brokerctl users add` adds more.
+# Each upgrade hashes a `password` anew, which closes the connections of its user.
 users: {}
 #   ann: { password: "..." }
 
