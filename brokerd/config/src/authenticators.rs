@@ -22,7 +22,7 @@ pub enum Authenticator {
 }
 
 impl Authenticator {
-    const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::File,
         Self::Identities,
         Self::Certificate,
@@ -59,7 +59,7 @@ impl Authenticator {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|one| one.name() == text)
     }
 
@@ -139,9 +139,11 @@ pub(super) fn check(r: &mut Reader, config: &mut Config) {
                 ),
             );
         }
-        // Without any login, the port or the certificate decides on the tenant, and the mountpoint gives that a purpose.
-        let is_open = asked.is_empty() && r.is_set(&format!("{section}.mountpoint"));
-        if is_of_tenants && !is_open && asked.iter().chain(&*listener.sources).all(|one| *one == Authenticator::File) {
+        // Without any login, the port or the certificate decides on the tenant.
+        if is_of_tenants
+            && !asked.is_empty()
+            && asked.iter().chain(&*listener.sources).all(|one| *one == Authenticator::File)
+        {
             r.refuse(&tenant, "needs the user database: set auth.identities = true");
         }
         if listener.sources.is_empty() {

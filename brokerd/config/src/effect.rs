@@ -31,6 +31,8 @@ const LIVE_KEYS: &[&str] = &[
     "tenants.messages_rate",
     "tenants.max_stored_bytes",
     "tenants.limits",
+    "tenants.shared_sources",
+    "tenants.allow_overlapping_mountpoints",
     "mqtt.max_packet_size",
     "mqtt.max_connect_size",
     "mqtt.max_partial_bytes",

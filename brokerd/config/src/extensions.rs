@@ -95,8 +95,11 @@ impl Extensions {
     /// A key that has an effect. A node that ignored it could let tenants reach each other.
     pub(super) fn key_in_use(&self, r: &Reader) -> Option<String> {
         let of_listener = |((kind, name), scope): (&(Kind, String), &ListenerScope)| {
-            let is_dynamic = matches!(scope.tenant, TenantSource::Attribute(_));
-            let key = if scope.mountpoint.is_some() { "mountpoint" } else { is_dynamic.then_some("tenant")? };
+            let key = if scope.tenant == TenantSource::None {
+                scope.mountpoint.as_ref().map(|_| "mountpoint")?
+            } else {
+                "tenant"
+            };
             Some(format!("listeners.{}.{name}.{key}", kind.name()))
         };
         // Without `..`, so that a new field does not compile before it is listed here.
@@ -131,7 +134,7 @@ impl Extensions {
         };
         let others = [
             (!client_attributes.is_empty(), &["client_attrs"][..]),
-            (*tenants != Tenants::default(), &["tenants."]),
+            (*tenants != Tenants { reserves_client_ids: tenants.reserves_client_ids, ..<_>::default() }, &["tenants."]),
             (!histories.is_empty(), &["history."]),
             (*jwt != JwtClaims::default(), &jwt_claims::KEYS),
             (*include_mountpoint, &["authz.include_mountpoint"]),
@@ -171,10 +174,11 @@ pub(super) fn read(r: &mut Reader, config: &mut Config) -> Extensions {
             common_names.insert((*kind, name.clone()), usage);
         }
     }
+    let has_tenants = listeners.values().any(|scope| scope.tenant != TenantSource::None);
     let extensions = Extensions {
         listeners,
         client_attributes: client_attributes::read(r),
-        tenants: tenants::read(r),
+        tenants: tenants::read(r, has_tenants),
         histories: history::read(r),
         jwt: jwt_claims::read(r, config.auth.jwt.is_some()),
         include_mountpoint: r.boolean("authz.include_mountpoint", false),

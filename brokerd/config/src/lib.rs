@@ -46,6 +46,7 @@ mod sources;
 mod sql;
 mod stored;
 mod syntax;
+mod tenant_isolation;
 mod tenants;
 mod types;
 mod typos;
@@ -89,7 +90,10 @@ pub use running::{Change, Plan, Running};
 pub use server_tls::OwnTls;
 pub use settings::{Setting, settings};
 pub use sources::{FileText, Machine, NodeDefaults, Sources};
-pub use tenants::{ListenerScope, TenantLimits, TenantPair, TenantRoots, TenantSource, Tenants, is_tenant_name};
+pub use tenants::{
+    DEFAULT_MOUNTPOINT, ListenerScope, SEPARATE_CLIENT_IDS, TenantLimits, TenantRoots, TenantSource, Tenants,
+    is_tenant_name,
+};
 pub use types::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
     FlappingDetect, Health, Log, LogFormat, Mqtt, Node, Persistence, QueuePriority, Redis, Rewrite, RewriteAction,

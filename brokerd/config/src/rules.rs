@@ -24,6 +24,7 @@ pub(super) fn check(reader: &mut Reader, config: &mut Config, extensions: &Exten
     load_password(reader, "persistence.mysql", mysql.password_file.as_deref(), &mut mysql.password);
     super::external_auth::check(reader, config, &extensions.jwt);
     super::authenticators::check(reader, config);
+    super::tenant_isolation::check(reader, config, extensions);
     super::authz::check(reader, &config.auth);
     check_listeners(reader, config);
     check_cluster(reader, config);

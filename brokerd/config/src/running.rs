@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::effect::{self, Effect};
-use super::layers::{self, Entries};
+use super::layers::{self, Entries, Entry};
 use super::reader::redacted;
+use super::tenants::{DEFAULT_MOUNTPOINT, SEPARATE_CLIENT_IDS};
 use super::value::Value;
-use super::{Config, Extensions, Problem, Resolved, Setting, Sources, into_result, resolve, resolve_entries, settings};
+use super::{
+    Config, Extensions, Problem, Resolved, Setting, Source, Sources, into_result, resolve, resolve_entries, settings,
+};
 
 /// The values that a node uses. After a reload, those that need a restart may differ from the file.
 #[derive(Clone, Debug)]
@@ -67,7 +70,15 @@ impl Running {
     /// Like [`super::settings`], with the values in force.
     #[must_use]
     pub fn settings(&self) -> Vec<Setting> {
-        settings::with_defaults(self.entries.clone())
+        let mut entries = self.entries.clone();
+        let mut add_default = |key: String, value| {
+            entries.entry(key).or_insert(Entry { value, raw: None, source: Source::Default });
+        };
+        add_default(SEPARATE_CLIENT_IDS.to_owned(), Value::Boolean(self.extensions.tenants.separate_client_ids));
+        for ((kind, name), _) in self.extensions.listeners.iter().filter(|(_, scope)| scope.is_mountpoint_implied) {
+            add_default(format!("listeners.{}.{name}.mountpoint", kind.name()), Value::Text(DEFAULT_MOUNTPOINT.into()));
+        }
+        settings::with_defaults(entries)
     }
 
     /// The secret files that a node reloads when they change: those of auth backends, tokens and API keys. Bridges and

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::Authenticator;
 use super::client_attributes::attribute_name;
 use super::extensions::Extensions;
 use super::mountpoint::{MOUNTPOINT_HINT, Mountpoint, Variable};
@@ -11,13 +12,26 @@ use super::reader::Reader;
 use super::sections::BILLION;
 
 pub const MAX_LIMIT_SECTIONS: usize = 10_000;
+/// Of a listener with a tenant.
+pub const DEFAULT_MOUNTPOINT: &str = "tenants/${tenant}/";
+pub const SEPARATE_CLIENT_IDS: &str = "tenants.separate_client_ids";
+pub(super) const SHARED_SOURCES: &str = "tenants.shared_sources";
+const SHARED_SOURCES_HINT: &str = "a list of certificate, jwt, http, postgres, mysql and redis";
+pub(super) const ALLOW_OVERLAP: &str = "tenants.allow_overlapping_mountpoints";
 
 /// `[tenants]`
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tenants {
-    /// Whether each tenant has its own client ids.
+    /// Whether each tenant has its own client ids. The default is whether a listener has a tenant.
     pub separate_client_ids: bool,
+    /// Whether the client ids are separate although no key says so.
+    pub are_separate_ids_implied: bool,
+    /// Whether no client may choose an id of the form `@TENANT:ID`.
+    pub reserves_client_ids: bool,
+    /// The login sources whose credentials may be valid in every tenant.
+    pub shared_sources: Vec<Authenticator>,
+    pub allow_overlapping_mountpoints: bool,
     /// The number of tenants that get their own label in metrics.
     pub max_metric_labels: usize,
     /// For tenants that `limits` lacks.
@@ -27,8 +41,16 @@ pub struct Tenants {
 
 impl Default for Tenants {
     fn default() -> Self {
-        let (default_limits, limits) = <_>::default();
-        Self { separate_client_ids: false, max_metric_labels: 100, default_limits, limits }
+        Self {
+            separate_client_ids: false,
+            are_separate_ids_implied: false,
+            reserves_client_ids: false,
+            shared_sources: Vec::new(),
+            allow_overlapping_mountpoints: false,
+            max_metric_labels: 100,
+            default_limits: TenantLimits::default(),
+            limits: BTreeMap::new(),
+        }
     }
 }
 
@@ -60,6 +82,8 @@ pub struct TenantLimits {
 pub struct ListenerScope {
     pub tenant: TenantSource,
     pub mountpoint: Option<Mountpoint>,
+    /// Whether it has [`DEFAULT_MOUNTPOINT`] although no key says so.
+    pub is_mountpoint_implied: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,6 +108,16 @@ impl TenantSource {
 }
 
 impl ListenerScope {
+    /// Whether a client of this listener can have this tenant.
+    #[must_use]
+    pub fn serves(&self, tenant: &str) -> bool {
+        match &self.tenant {
+            TenantSource::None => false,
+            TenantSource::Fixed(name) => **name == *tenant,
+            TenantSource::Attribute(_) => !tenant.is_empty(),
+        }
+    }
+
     /// What a filter asks of the own topics of this listener's clients. `None` if it matches none of them. `is_tenant`
     /// tells whether a name can stand for `${tenant}`.
     #[doc(hidden)]
@@ -94,7 +128,7 @@ impl ListenerScope {
     }
 
     /// Whether a client of this listener and one of `other` can have different tenants.
-    fn may_differ_from(&self, other: &Self) -> bool {
+    pub(super) fn may_differ_from(&self, other: &Self) -> bool {
         self.tenant.fixed().is_none() || self.tenant != other.tenant
     }
 
@@ -105,7 +139,7 @@ impl ListenerScope {
     }
 
     /// Whether a client of this listener and a client of another tenant on `other` can have a topic in common.
-    fn shares_topics_with(&self, other: &Self) -> bool {
+    pub(super) fn shares_topics_with(&self, other: &Self) -> bool {
         let filled = |scope: &Self, mountpoint: Mountpoint| match scope.tenant.fixed() {
             Some(tenant) => mountpoint.with_value(&Variable::Tenant, tenant),
             None => mountpoint,
@@ -173,10 +207,7 @@ impl Extensions {
     #[doc(hidden)]
     #[must_use]
     pub fn mounts_all_clients_of(&self, tenant: &str) -> bool {
-        let serves = |scope: &&ListenerScope| {
-            scope.tenant.attribute().is_some() || scope.tenant.fixed().is_some_and(|name| **name == *tenant)
-        };
-        let mut listeners = self.listeners.values().filter(serves).peekable();
+        let mut listeners = self.listeners.values().filter(|scope| scope.serves(tenant)).peekable();
         listeners.peek().is_some() && listeners.all(|scope| scope.mountpoint.is_some())
     }
 
@@ -185,29 +216,6 @@ impl Extensions {
         let of_tenants = self.listeners.iter().filter(|(_, scope)| scope.tenant != TenantSource::None);
         of_tenants.map(|((kind, name), scope)| (format!("{}:{name}", kind.name()), scope))
     }
-
-    /// The pairs of listeners that can have clients of different tenants. A listener can be paired with itself.
-    #[must_use]
-    pub fn listeners_of_different_tenants(&self) -> Vec<TenantPair> {
-        let (all, mut pairs) = (self.tenant_listeners().collect::<Vec<_>>(), Vec::new());
-        for (at, (one, scope)) in all.iter().enumerate() {
-            for (other, others) in &all[at..] {
-                if scope.may_differ_from(others) {
-                    let listeners = [one.clone(), other.clone()];
-                    pairs.push(TenantPair { listeners, shares_topics: scope.shares_topics_with(others) });
-                }
-            }
-        }
-        pairs
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TenantPair {
-    pub listeners: [String; 2],
-    /// Whether their mountpoints fail to keep the tenants apart.
-    pub shares_topics: bool,
 }
 
 #[must_use]
@@ -225,10 +233,13 @@ fn read_tenant(r: &mut Reader, section: &str) -> TenantSource {
 
 pub(super) fn read_listener_scope(r: &mut Reader, section: &str) -> ListenerScope {
     let key = format!("{section}.mountpoint");
-    // EMQX writes an empty text for a listener without one.
-    let text = r.string(&key, MOUNTPOINT_HINT, |_| true).filter(|text| !text.is_empty());
-    let mountpoint = text.and_then(|text| Mountpoint::parse(&text).map_err(|why| r.refuse(&key, why)).ok());
-    ListenerScope { tenant: read_tenant(r, section), mountpoint }
+    let tenant = read_tenant(r, section);
+    let is_mountpoint_implied = tenant != TenantSource::None && !r.is_set(&key);
+    let text = r.string(&key, MOUNTPOINT_HINT, |_| true);
+    let text = if is_mountpoint_implied { DEFAULT_MOUNTPOINT } else { text.as_deref().unwrap_or_default() };
+    let mountpoint =
+        if text.is_empty() { None } else { Mountpoint::parse(text).map_err(|why| r.refuse(&key, why)).ok() };
+    ListenerScope { tenant, mountpoint, is_mountpoint_implied }
 }
 
 pub(super) fn read_limits(r: &mut Reader, section: &str, default: TenantLimits) -> TenantLimits {
@@ -249,7 +260,13 @@ fn names_with_limits(r: &mut Reader) -> BTreeSet<String> {
     r.limit_tables(SECTION, names, MAX_LIMIT_SECTIONS)
 }
 
-pub(super) fn read(r: &mut Reader) -> Tenants {
+/// The password file and the user database know the tenant of each user.
+fn parse_shared_source(text: &str) -> Option<Authenticator> {
+    Authenticator::parse(text).filter(|it| !matches!(it, Authenticator::File | Authenticator::Identities))
+}
+
+/// `has_tenants` tells whether a listener has a tenant.
+pub(super) fn read(r: &mut Reader, has_tenants: bool) -> Tenants {
     let (default, default_limits) = (Tenants::default(), read_limits(r, "tenants", TenantLimits::default()));
     let mut limits = BTreeMap::new();
     for name in names_with_limits(r) {
@@ -259,8 +276,16 @@ pub(super) fn read(r: &mut Reader) -> Tenants {
         }
         limits.insert(name, read_limits(r, &section, default_limits));
     }
+    let separate_client_ids = r.boolean(SEPARATE_CLIENT_IDS, has_tenants);
+    let is_default = !r.is_set(SEPARATE_CLIENT_IDS);
+    // The client ids belong to the whole cluster, in which other nodes may serve tenants.
+    let is_clustered = r.is_set("cluster.secret") || r.is_set("cluster.secret_file");
     Tenants {
-        separate_client_ids: r.boolean("tenants.separate_client_ids", default.separate_client_ids),
+        separate_client_ids,
+        are_separate_ids_implied: separate_client_ids && is_default,
+        reserves_client_ids: separate_client_ids || is_default && is_clustered,
+        shared_sources: r.list(SHARED_SOURCES, SHARED_SOURCES_HINT, parse_shared_source),
+        allow_overlapping_mountpoints: r.boolean(ALLOW_OVERLAP, false),
         max_metric_labels: r.integer("tenants.max_metric_labels", default.max_metric_labels, 0..=10_000),
         default_limits,
         limits,

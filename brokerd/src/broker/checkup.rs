@@ -13,7 +13,6 @@ use store::{Commit, State, Store};
 
 use super::NodeParts;
 use super::reload::Reloader;
-use super::tenants::isolation;
 
 /// Shorter than the time for which brokerctl waits by default.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -104,8 +103,7 @@ impl Checkup {
             found.extend(reloader.unmatched().await);
         }
         let running = reloader.map(|reloader| reloader.running_config());
-        if let Some(of_tenants) = running.and_then(|it| isolation::findings(it.config(), it.extensions())) {
-            found.extend(of_tenants);
+        if running.is_some_and(|it| it.extensions().tenant_listeners().next().is_some()) {
             checked.push("isolation of tenants"); // brokerctl then compares their settings
         }
         if let Some(store) = &self.store {

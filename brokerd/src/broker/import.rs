@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use brokerd_access::auth::Principal;
+use brokerd_access::auth::{Access, Principal};
 use brokerd_admin::grpc::{Import, Imported, Spool};
 use brokerd_base::registry::{Boxed, Clock, LocalSessions};
 use brokerd_base::retain::Retained;
@@ -30,6 +30,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::restore::{OtherRows, ReplicatedTables, Restore, count_other_rows};
+use super::tenants::unisolated;
 use super::{NodeParts, persistence};
 
 /// An archive that is being uploaded.
@@ -45,6 +46,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 pub(super) struct Importer {
     store: Option<Arc<Store>>,
+    access: Access,
     workers: Workers,
     retained: Arc<Retained>,
     cluster: Option<Cluster>,
@@ -72,6 +74,7 @@ impl Importer {
     pub(super) fn new(config: &Config, base: &NodeParts, cluster: Option<&Cluster>) -> Self {
         Self {
             store: base.store.clone(),
+            access: base.access.clone(),
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             cluster: cluster.cloned(),
@@ -202,6 +205,11 @@ impl Importer {
     async fn import(&self, archive: PathBuf) -> Result<Imported, String> {
         let checked = self.check(&archive).await?;
         if let Some(why) = self.why_refused(checked.latest_stamp()).await.map_err(|error| error.to_string())? {
+            return Err(why);
+        }
+        let (policy, path) = (self.access.rules(), archive.clone());
+        let found = run_blocking(move || unisolated::in_archive(policy.extensions(), &path)).await;
+        if let Some(why) = found.map_err(|error| error.to_string())? {
             return Err(why);
         }
         self.accept(&archive).map_err(|error| error.to_string())?;

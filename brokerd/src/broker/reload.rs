@@ -16,11 +16,12 @@ use brokerd_base::registry::Boxed;
 use brokerd_base::retain::Retained;
 use brokerd_base::telemetry;
 use brokerd_cluster::Cluster;
-use brokerd_config::{Change, Effect, Plan, Problem, Running, Setting, Sources};
+use brokerd_config::{Change, Effect, Extensions, Plan, Problem, Running, Setting, Sources};
 use brokerd_connectors::Bridges;
 use brokerd_engine::listener::{BindError, Listeners, NewListeners, Service};
 use brokerd_engine::worker::Workers;
 use brokerd_http::{self as http, Http};
+use store::Store;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -79,6 +80,7 @@ pub(super) struct Reloader {
     served: OnceLock<(Asker, Arc<dyn Subject>)>,
     access: Access,
     workers: Workers,
+    store: Option<Arc<Store>>,
     retained: Arc<Retained>,
     alarms: Arc<Board>,
     aware_since: AwareSince,
@@ -110,6 +112,7 @@ impl Reloader {
             served: OnceLock::new(),
             access: base.access.clone(),
             workers: base.workers.clone(),
+            store: base.store.clone(),
             retained: base.retained.clone(),
             alarms: base.alarms.clone(),
             aware_since: AwareSince { data: base.data.clone(), clock: base.clock.clone() },
@@ -193,6 +196,7 @@ impl Reloader {
             return Err(ReloadError::NotServing);
         }
         let plan = &prepared.plan;
+        Box::pin(self.check_tenants(plan.next.extensions())).await.map_err(ReloadError::Unusable)?;
         let listeners = self.targets.listeners.prepare(&plan.next.config().listeners).await;
         let listeners = listeners.map_err(ReloadError::Unusable)?;
         let (old, next) = (self.running_config(), prepared.resolution.effective());
@@ -209,6 +213,14 @@ impl Reloader {
             self.report(&reloaded);
         }
         Ok(reloaded)
+    }
+
+    /// As at a start, only a key may isolate tenants that have data.
+    async fn check_tenants(&self, next: &Extensions) -> Result<(), String> {
+        let is_new = tenants::unisolated::implies_new_mountpoint(self.running_config().extensions(), next);
+        let Some(store) = self.store.as_ref().filter(|_| is_new) else { return Ok(()) };
+        let found = tenants::unisolated::in_store(next, store).await;
+        found.map_err(|error| format!("cannot look for the data of tenants: {error}"))?.map_or(Ok(()), Err)
     }
 
     /// Reads and checks all files. Blocks on the disk.
@@ -263,6 +275,7 @@ impl Reloader {
             self.targets.http.get_or_init(|| http);
         }
         let anonymous = self.workers.follow_listeners().await;
+        tenants::retire_old_sessions(next.extensions(), &self.workers).await;
         let mut reviewed = self.workers.review().await;
         reviewed.closed += anonymous;
         // Scripts wait for these three log lines after a SIGHUP.

@@ -34,6 +34,7 @@ use super::ready::NodeStatus;
 use super::reload::{ReadSources, ReloadTargets, Reloader};
 use super::rule_engine::{self, Rules};
 use super::stored_config::{self, StoredConfig, UnitsInForce};
+use super::tenants::unisolated;
 use super::undelivered::UndeliveredRows;
 use super::user_marker::UserMarker;
 use super::{
@@ -100,6 +101,13 @@ pub(super) async fn start(
     base.configure_extensions(&effective.as_ref().map(|it| it.extensions().clone()).unwrap_or_default());
     let config = with_stored(config, effective.as_deref(), &base);
     let unfinished_import = PendingImport::begin(config, &base).await?;
+    if let Some(store) = &base.store {
+        let policy = base.access.rules();
+        let refusal = retry_store(&base.readiness, async || unisolated::in_store(policy.extensions(), store).await);
+        if let Some(why) = Box::pin(refusal).await? {
+            anyhow::bail!(why);
+        }
+    }
     let mut core = start_core(config, &base).await?;
     let features = build_features(config, &base, &endpoints, &core).await;
     let this_node = Arc::new(describe_node(config, &base, &endpoints, &core, &features).configured(settings));
@@ -145,7 +153,7 @@ pub(super) async fn start(
     if broker.cluster.is_some() {
         waiting(&broker);
     }
-    if let Err(why) = catch_up(config, &broker, &base, &features, unfinished_import).await {
+    if let Err(why) = catch_up(config, &broker, &base, &features, &management.asker, unfinished_import).await {
         broker.stop().await;
         return Err(why);
     }
@@ -165,6 +173,11 @@ async fn bind(
     origin: Option<&Origin>,
     options: StartOptions,
 ) -> anyhow::Result<(NodeParts, Endpoints)> {
+    if origin.is_none()
+        && let Some((section, _)) = config.listeners.iter().find(|(_, listener)| !listener.tenant.is_empty())
+    {
+        anyhow::bail!("`{section}.tenant`: this program cannot isolate tenants: it must use `brokerd::embed`");
+    }
     let health = bind_health(config)?;
     let http = Arc::new(Http::start(config).map_err(anyhow::Error::msg)?.map(OnceLock::from).unwrap_or_default());
     let extensions = origin.map(|origin| origin.running.extensions().clone()).unwrap_or_default();
@@ -388,9 +401,13 @@ async fn catch_up(
     broker: &Broker,
     base: &NodeParts,
     features: &Features,
+    asker: &Asker,
     unfinished_import: Option<PendingImport>,
 ) -> anyhow::Result<()> {
     broker.join(base).await?;
+    if let Some(why) = Box::pin(unisolated::on_peers(base.access.rules().extensions(), asker)).await {
+        anyhow::bail!(why);
+    }
     if let Some(import) = unfinished_import {
         import.finish(&features.importer).await?;
     }
@@ -421,6 +438,7 @@ async fn open(
     if let Some(cluster) = &broker.cluster {
         super::first_queues::await_all(cluster, &base.workers, &broker.bridges, &asker).await;
     }
+    tenants::retire_old_sessions(base.access.rules().extensions(), &base.workers).await;
     base.joined.cancel(); // wills and delayed messages need the queues of new bridges
     broker.bridges.watch(&broker.tasks, base.alarms.clone(), broker.upkeep.clone());
     broker.listeners.open().await?;

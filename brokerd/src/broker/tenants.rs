@@ -1,8 +1,8 @@
 //! Gives the limits of tenants to the parts that enforce them, and tells these what the tenants use on other nodes.
 
-pub(super) mod isolation;
 pub(super) mod metrics;
 mod peer_usage;
+pub(super) mod unisolated;
 pub(super) mod unmatched;
 
 use std::time::Duration;
@@ -23,6 +23,13 @@ pub(super) fn configure(extensions: &Extensions, limits: &Tenants, workers: &Wor
     let roots = extensions.tenant_roots();
     brokerd_engine::internal::set_has_neighbours(workers, roots.has_neighbours());
     retained.set_tenant_roots(roots);
+}
+
+/// Old sessions would hold client ids and exclusive subscriptions, and take messages that no client can fetch.
+pub(super) async fn retire_old_sessions(extensions: &Extensions, workers: &Workers) {
+    if extensions.tenant_listeners().next().is_some() {
+        brokerd_engine::internal::retire_unreachable_sessions(workers).await;
+    }
 }
 
 pub(super) async fn share_usage(workers: Workers, asker: Asker, stop: CancellationToken) {

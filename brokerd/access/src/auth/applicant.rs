@@ -39,11 +39,7 @@ impl ScopeRules {
         let mut all = self.settings.listeners.iter();
         // The dashboard's listener has no address and no section, and a program may start a node without extensions.
         if all.len() == 0 || matches!(&listener.bind, Bind::Path { path, .. } if path.as_os_str().is_empty()) {
-            let mut scope = ListenerScope::default();
-            if !listener.tenant.is_empty() {
-                scope.tenant = TenantSource::Fixed(listener.tenant.clone());
-            }
-            return Some(scope);
+            return Some(ListenerScope::default());
         }
         all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, scope)| scope.clone())
     }
@@ -92,7 +88,7 @@ impl Access {
         let mut applicant = Applicant::plain(self.rules(), given);
         let rules = applicant.policy.scopes.clone();
         applicant.listener = rules.of_listener(listener).ok_or("a reload has removed its listener")?;
-        if rules.settings.tenants.separate_client_ids && split_client_id(&given.client_id).is_some() {
+        if rules.settings.tenants.reserves_client_ids && split_client_id(&given.client_id).is_some() {
             return Err("client ids of the form @TENANT:ID are reserved by `tenants.separate_client_ids`".into());
         }
         let certificate = rules.reads_certificate().then(certificate).flatten();
@@ -152,17 +148,19 @@ impl Applicant {
         {
             return Err(format!("its login has the `clientid_override` {id:?}: it must connect with that client id"));
         }
-        let name = self.policy.trusted_name(&proven.principal, username);
+        let name = self.policy.trusted_name(proven.principal.name(), username);
         let attributes = self.attributes(name, of_login);
         attributes.dropped().for_each(|name| self.policy.scopes.dropped.report(name, &self.client_id));
         let tenant = self.tenant(&attributes)?;
         let mountpoint = mountpoint_of(&self.listener, name, &self.client_id, &tenant, &attributes)?;
         let has_separate_id = self.policy.has_separate_ids() && !tenant.is_empty();
         if let Principal::User(full_name) = &proven.principal
-            && (mountpoint.is_some() || has_separate_id || self.listener.tenant.attribute().is_some())
             && crate::identities::split_tenant(full_name).0 != &*tenant
         {
-            return Err(format!("its user does not belong to the tenant {tenant:?}"));
+            return Err(match &*tenant {
+                "" => "its user belongs to a tenant, but its listener has no `tenant`".into(),
+                _ => format!("its user does not belong to the tenant {tenant:?}"),
+            });
         }
         if has_separate_id && tenant_client_id(&tenant, &self.client_id).len() > mqtt::topic::MAX_TEXT {
             return Err("its client id is too long to have a tenant".into());
@@ -213,8 +211,8 @@ fn mountpoint_of(
 
 impl Policy {
     /// A name that no login has verified counts only if there is no login at all, or with `authz.trust_username`.
-    fn trusted_name<'a>(&self, principal: &'a Principal, claimed: Option<&'a str>) -> Option<&'a str> {
-        principal.name().or(claimed.filter(|_| !self.has_users() || self.permissions.config.trust_username))
+    pub(super) fn trusted_name<'a>(&self, verified: Option<&'a str>, claimed: Option<&'a str>) -> Option<&'a str> {
+        verified.or(claimed.filter(|_| !self.has_users() || self.permissions.config.trust_username))
     }
 
     /// Whether a connected client would get the same tenant and mountpoint from the current configuration.
@@ -232,7 +230,8 @@ impl Policy {
         };
         let none = Attributes::default();
         let (attributes, tenant) = (identity.scope().map_or(&none, |scope| &scope.attributes), identity.tenant());
-        let (name, client_id) = (self.trusted_name(&identity.principal, username), identity.own_client_id(session_id));
+        let (name, client_id) =
+            (self.trusted_name(identity.principal.name(), username), identity.own_client_id(session_id));
         let mountpoint = mountpoint_of(&listener, name, client_id, tenant, attributes);
         // Without a mountpoint, a client keeps its tenant until it disconnects.
         let is_separated = identity.mountpoint().is_some() || listener.tenant.attribute().is_some();
@@ -248,16 +247,23 @@ impl Policy {
         if !self.has_separate_ids() || split_client_id(client_id).is_some() {
             return None;
         }
+        match self.claimed_tenant(listener, client_id, username) {
+            Some(tenant) if tenant.is_empty() => None,
+            tenant => Some(tenant_client_id(&tenant.unwrap_or_default(), client_id)),
+        }
+    }
+
+    /// The tenant of a client that has not logged in. `None` if only a certificate or a login could tell it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claimed_tenant(&self, listener: &Listener, client_id: &str, username: Option<&str>) -> Option<Arc<str>> {
         let mut attributes = Attributes::default();
         self.scopes.add_attributes(&mut attributes, |source| match source {
             AttributeSource::Username => username.map(Into::into),
             AttributeSource::ClientId => Some(client_id.to_owned()),
             _ => None,
         });
-        match tenant_of(&self.scopes.of_listener(listener)?, &attributes) {
-            Ok(tenant) if tenant.is_empty() => None,
-            tenant => Some(tenant_client_id(&tenant.unwrap_or_default(), client_id)),
-        }
+        tenant_of(&self.scopes.of_listener(listener).unwrap_or_default(), &attributes).ok()
     }
 
     pub(super) fn has_separate_ids(&self) -> bool {

@@ -95,6 +95,9 @@ impl Access {
         if rules.is_token_revoked(&name, &statement) {
             return Err(Denied::BadUserNameOrPassword);
         }
+        if self.0.deleted_tenants.has_outlived(&tenant, &statement) {
+            return Err(Denied::BadWord("its token was issued before its tenant was deleted"));
+        }
         if statement.expires_at.is_some_and(|until| !self.0.expiries.try_insert(until, &name)) {
             return Err(Denied::Busy);
         }

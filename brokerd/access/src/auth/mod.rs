@@ -15,6 +15,7 @@ mod certificate;
 mod client_rules;
 mod context;
 mod credentials;
+mod deleted_tenants;
 mod deprecated;
 mod digests;
 mod dropped_attributes;
@@ -410,6 +411,7 @@ struct AccessInner {
     /// `None` if flapping clients are not banned.
     flapping: Option<Flapping>,
     expiries: LoginExpiries,
+    deleted_tenants: deleted_tenants::DeletedTenants,
     /// Allows one reload at a time, so that the files read last are in force.
     reloading: Mutex<()>,
 }
@@ -480,6 +482,7 @@ impl Access {
             throttle,
             flapping,
             expiries: LoginExpiries::default(),
+            deleted_tenants: <_>::default(),
             reloading: Mutex::new(()),
         })))
     }

@@ -164,8 +164,7 @@ impl Identity {
     /// Whether the subscriptions and messages of a session of `former` may go to this client.
     #[must_use]
     pub fn may_resume(&self, former: &Self) -> bool {
-        let has_separate_id = |it: &Self| it.scope().is_some_and(|scope| scope.has_separate_id);
-        self.mountpoint() == former.mountpoint() && has_separate_id(self) == has_separate_id(former)
+        self.mountpoint() == former.mountpoint() && self.has_separate_id() == former.has_separate_id()
     }
 
     /// Makes this the identity of a tenant's client, as with `tenants.separate_client_ids`.
@@ -209,11 +208,11 @@ impl Identity {
         self
     }
 
-    /// Whether this is a session of a tenant from before `tenants.separate_client_ids`, if that is on now.
+    /// Whether the id of its session has the tenant before the client's own id.
     #[doc(hidden)]
     #[must_use]
-    pub fn lacks_separate_id(&self) -> bool {
-        self.scope().is_none_or(|scope| !scope.has_separate_id) && !self.tenant().is_empty()
+    pub fn has_separate_id(&self) -> bool {
+        self.scope().is_some_and(|scope| scope.has_separate_id)
     }
 
     /// Makes this the identity of the session that the client gets with `tenants.separate_client_ids`.

@@ -6,7 +6,7 @@ use mqtt::MessageId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Detail, EventContext, Fields, Line, Subject, TraceOptions};
+use super::{Detail, EventContext, Fields, Line, Subject, TraceOptions, Value};
 use crate::time::{millis, wall_millis};
 
 /// The limit for the lines of one trace.
@@ -161,6 +161,18 @@ impl Trace {
             kept.lost += u64::from(kept.last - kept.lines.len() as u64 > kept.read);
         }
         kept.last - kept.first < self.options.lines
+    }
+
+    /// Empties each line that has such a field. The line itself stays, because readers continue after its number.
+    pub(super) fn blank_lines(&self, is_forgotten: impl Fn(&str, &str) -> bool) {
+        let LineBuffer { lines, bytes, .. } = &mut *self.buffer.lock();
+        for line in lines {
+            if line.fields.iter().any(|(name, value)| matches!(value, Value::Text(text) if is_forgotten(name, text))) {
+                *bytes -= line.size();
+                *line = Line { at: line.at, event: "deleted", fields: Vec::new() };
+                *bytes += line.size();
+            }
+        }
     }
 
     pub fn read(&self, after: u64) -> Page {

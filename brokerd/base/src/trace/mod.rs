@@ -175,6 +175,21 @@ impl Traces {
         Some(trace)
     }
 
+    /// Deletes the traces of these clients and topics, and blanks their lines in all other traces.
+    pub fn forget(&self, is_client: impl Fn(&str) -> bool, is_topic: impl Fn(&str) -> bool) {
+        let is_forgotten = |name: &str, text: &str| match name {
+            "client" => is_client(text),
+            "topic" => is_topic(text),
+            _ => false,
+        };
+        for trace in self.list() {
+            if is_forgotten(trace.subject().kind(), trace.subject().value()) {
+                self.stop(trace.name(), true);
+            }
+            trace.blank_lines(is_forgotten);
+        }
+    }
+
     /// The oldest first.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<Trace>> {

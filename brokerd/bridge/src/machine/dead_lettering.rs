@@ -118,6 +118,22 @@ impl Machine {
         self.dead_letters.remove(id, &mut self.actions);
     }
 
+    /// Drops the dead letters for which `is_dropped` holds, given the message and its topic on this side. Returns their
+    /// number, or `None` while the dead-letter queue is not open.
+    pub fn drop_letters(&mut self, is_dropped: impl Fn(&Message, &str) -> bool) -> Option<u64> {
+        let is_chosen = |letter: &&DeadLetter| {
+            let message = &letter.envelope.message;
+            let local_topic = match letter.direction {
+                Direction::In => self.settings.translate(Direction::In, message.topic()).map(|(topic, _)| topic),
+                Direction::Out => FailedInput::decode(message).map(|input| input.topic.to_owned()),
+            };
+            is_dropped(message, local_topic.as_deref().unwrap_or(message.topic()))
+        };
+        let ids: Vec<u128> = self.letters(0)?.map(|(_, it)| it).filter(is_chosen).map(|it| it.envelope.id).collect();
+        ids.iter().for_each(|id| self.drop_letter(*id));
+        Some(ids.len() as u64)
+    }
+
     /// Moves the first waiting message to the dead-letter queue, as soon as the target is reachable.
     ///
     /// # Errors

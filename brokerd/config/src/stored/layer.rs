@@ -140,7 +140,10 @@ fn read_storable(r: &mut Reader, Running { config, extensions, .. }: &mut Runnin
     config.bridges = bridges::read(r);
     bridge_rules::check(r, config);
     crate::sizes::check(r, config);
-    extensions.tenants = tenants::read(r);
+    // Only the limits can be stored. The other values depend on keys that this reader lacks.
+    let with_limits = tenants::read(r, false);
+    extensions.tenants.default_limits = with_limits.default_limits;
+    extensions.tenants.limits = with_limits.limits;
     extensions.histories = history::read(r);
     r.section("sparkplug");
     extensions.sparkplug_aware = r.boolean("sparkplug.aware", false);

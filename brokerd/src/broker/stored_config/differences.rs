@@ -72,7 +72,7 @@ impl StoredConfig {
     }
 }
 
-async fn settings_of(asker: &Asker, node: &str) -> Option<Vec<Setting>> {
+pub(in crate::broker) async fn settings_of(asker: &Asker, node: &str) -> Option<Vec<Setting>> {
     let question = Some(NodeQuestion { question: Some(Question::Settings(Nothing {})) });
     let mut parts = asker.ask(AskRequest { question, node: node.to_owned(), ..AskRequest::default() }).ok()?;
     let Some(Part::Answer(NodeAnswer { answer: Some(Answer::Settings(settings)), .. })) =

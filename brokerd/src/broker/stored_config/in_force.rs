@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use std::time::Duration;
 
+use brokerd_access::auth::Access;
 use brokerd_access::identities::Identities;
 use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
 use brokerd_base::retain::Retained;
-use brokerd_config::internal::{Layer, Skipped, TENANT_PREFIX, Unit, failure, settings_of, shown, why_skipped};
+use brokerd_config::internal::{
+    DELETION_PREFIX, Layer, Skipped, TENANT_PREFIX, Unit, failure, settings_of, shown, why_skipped,
+};
 use brokerd_config::{Bridge, Config, Running, Setting, TenantLimits};
 use brokerd_engine::internal::{set_deleted_tenants, set_tenant_limits};
 use brokerd_engine::worker::Workers;
@@ -52,6 +56,15 @@ impl Resolution {
         }
     }
 
+    /// When the last deletion of each tenant has ended, or else begun. The row of a unit outlasts its removal.
+    fn deletion_times(&self) -> BTreeMap<String, Duration> {
+        let from_prefix = self.versions.range(DELETION_PREFIX.to_owned()..);
+        let time_of = |(unit, version): (&String, &Version)| {
+            Some((unit.strip_prefix(DELETION_PREFIX)?.to_owned(), Duration::from_micros(version.id)))
+        };
+        from_prefix.map_while(time_of).collect()
+    }
+
     pub(in crate::broker) fn effective(&self) -> &Arc<Running> {
         &self.layer.effective
     }
@@ -89,6 +102,7 @@ struct Changed {
 
 pub(in crate::broker) struct UnitsInForce {
     table: Identities,
+    access: Access,
     workers: Workers,
     retained: Arc<Retained>,
     alarms: Arc<Board>,
@@ -106,6 +120,7 @@ impl UnitsInForce {
         let local = Arc::new(local);
         let units = Self {
             table: base.stored_settings.clone(),
+            access: base.access.clone(),
             workers: base.workers.clone(),
             retained: base.retained.clone(),
             alarms: base.alarms.clone(),
@@ -321,6 +336,7 @@ impl UnitsInForce {
         tenants::configure(extensions, &limits, &self.workers, &self.retained);
         let bridges = next.layer.values.keys().filter_map(|unit| unit.strip_prefix("bridges."));
         self.workers.rulebook().add_stored_bridges(bridges.map(str::to_owned));
+        self.access.set_tenant_deletions(next.deletion_times());
         set_deleted_tenants(&self.workers, next.deletions.clone());
         for (unit, why) in &next.layer.skipped {
             if let Skipped::Failed(text) = why

@@ -40,6 +40,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::change::Outcome;
 use self::differences::DigestCache;
+pub(super) use self::differences::settings_of;
 pub(super) use self::in_force::{Resolution, UnitsInForce};
 use self::leftovers::Leftovers;
 use self::markers::Markers;
@@ -82,7 +83,7 @@ impl StoredConfig {
         base.stored_settings.review_with(Arc::new(TableObserver(Arc::downgrade(&reloader)))).await;
         Arc::new(Self {
             node: base.name.clone(),
-            sweeps: Sweeps::new(reloader.clone(), base.workers.clone(), base.identities.clone(), stop),
+            sweeps: Sweeps::new(reloader.clone(), base.workers.clone(), bridges.clone(), base.identities.clone(), stop),
             leftovers: Leftovers::new(base, reloader.clone(), cluster.clone()),
             reloader,
             workers: base.workers.clone(),

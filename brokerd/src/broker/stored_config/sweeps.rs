@@ -5,10 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use brokerd_access::identities::{Identities, Key, Kind, orders};
+use brokerd_access::auth::tenant_client_id;
+use brokerd_access::identities::{Banned, Identities, Key, Kind, bans, orders};
+use brokerd_config::TenantRoots;
 use brokerd_config::internal::DELETION_PREFIX;
+use brokerd_connectors::Bridges;
 use brokerd_engine::internal::{Sweep, TenantFindings, TenantSweep};
 use brokerd_engine::worker::Workers;
+use mqtt::Message;
+use mqtt::internal::tenant_of;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -49,6 +54,8 @@ struct Findings {
     users: AtomicU64,
     groups: AtomicU64,
     rules: AtomicU64,
+    /// Bans and dead letters, which only a deletion looks for.
+    others: AtomicU64,
 }
 
 impl Findings {
@@ -67,7 +74,7 @@ impl Findings {
 
     fn sum(&self) -> u64 {
         let Totals { users, groups, rules, sessions, retained, delayed, recorded } = self.totals();
-        users + groups + rules + sessions + retained + delayed + recorded
+        users + groups + rules + sessions + retained + delayed + recorded + self.others.load(Relaxed)
     }
 }
 
@@ -84,6 +91,7 @@ struct Deletion {
 pub(super) struct Sweeps {
     reloader: Arc<Reloader>,
     workers: Workers,
+    bridges: Arc<Bridges>,
     users: Option<Identities>,
     stop: CancellationToken,
     deletions: Arc<Mutex<BTreeMap<String, Deletion>>>,
@@ -93,10 +101,11 @@ impl Sweeps {
     pub(super) fn new(
         reloader: Arc<Reloader>,
         workers: Workers,
+        bridges: Arc<Bridges>,
         users: Option<Identities>,
         stop: CancellationToken,
     ) -> Self {
-        Self { reloader, workers, users, stop, deletions: Arc::default() }
+        Self { reloader, workers, bridges, users, stop, deletions: Arc::default() }
     }
 
     pub(super) async fn count(&self, tenant: &str) -> Progress {
@@ -141,27 +150,61 @@ impl Sweeps {
     /// Users go last, because their deletion would close connections with their wills.
     async fn sweep(&self, tenant: &str, sweep: Sweep, found: &Findings) -> Result<(), String> {
         let roots = Arc::new(self.reloader.stored().local().extensions().tenant_roots());
-        let data =
-            TenantSweep { workers: &self.workers, tenant: tenant.into(), roots, sweep, found: &found.of_workers };
+        let data = TenantSweep {
+            workers: &self.workers,
+            tenant: tenant.into(),
+            roots: roots.clone(),
+            sweep,
+            found: &found.of_workers,
+        };
         Box::pin(data.run()).await?;
-        let Some(table) = &self.users else { return Ok(()) };
-        let users = UserSweep { table, sweep };
-        users.run(Kind::Identity, tenant, "", &found.users).await?;
-        users.run(Kind::Group, tenant, "", &found.groups).await?;
-        for kind in [Kind::UserName, Kind::Client, Kind::Everybody] {
-            users.run(kind, tenant, "", &found.rules).await?;
+        if let Some(table) = &self.users {
+            UserSweep { table, sweep }.run_all(tenant, found).await?;
         }
-        users.run(Kind::Client, "", &format!("@{tenant}:"), &found.rules).await
+        match sweep {
+            Sweep::Count => Ok(()),
+            Sweep::Delete => self.drop_dead_letters(tenant, &roots, &found.others).await,
+        }
+    }
+
+    /// A retry could publish them to a new tenant of this name.
+    async fn drop_dead_letters(&self, tenant: &str, roots: &Arc<TenantRoots>, found: &AtomicU64) -> Result<(), String> {
+        for (name, ..) in self.bridges.states() {
+            let (tenant, roots) = (tenant.to_owned(), roots.clone());
+            let owns = move |message: &Message, topic: &str| {
+                tenant_of(message) == tenant || roots.tenant_of(topic) == Some(&*tenant)
+            };
+            let dropping =
+                self.bridges.order(&name, |machine| machine.drop_letters(owns).ok_or("they are not loaded yet"));
+            let count =
+                dropping.await.transpose().map_err(|why| format!("the dead letters of the bridge {name}: {why}"))?;
+            found.fetch_add(count.unwrap_or(0), Relaxed);
+        }
+        Ok(())
     }
 }
 
-/// Bans and revoked tokens stay, so that a deletion lets nobody in.
+/// Revoked tokens stay, because a token without `iat` would be valid again.
 struct UserSweep<'a> {
     table: &'a Identities,
     sweep: Sweep,
 }
 
 impl UserSweep<'_> {
+    async fn run_all(&self, tenant: &str, found: &Findings) -> Result<(), String> {
+        self.run(Kind::Identity, tenant, "", &found.users).await?;
+        self.run(Kind::Group, tenant, "", &found.groups).await?;
+        for kind in [Kind::UserName, Kind::Client, Kind::Everybody] {
+            self.run(kind, tenant, "", &found.rules).await?;
+        }
+        let id_prefix = tenant_client_id(tenant, "");
+        self.run(Kind::Client, "", &id_prefix, &found.rules).await?;
+        for banned in [Banned::User("".into()), Banned::Client("".into())] {
+            self.run(Kind::Ban, tenant, &banned.to_string(), &found.others).await?;
+        }
+        self.run(Kind::Ban, "", &Banned::Client(id_prefix.into()).to_string(), &found.others).await
+    }
+
     async fn run(&self, kind: Kind, tenant: &str, prefix: &str, found: &AtomicU64) -> Result<(), String> {
         let mut after = Some(prefix.to_owned());
         while let Some(name) = after.filter(|name| name.starts_with(prefix)) {
@@ -184,7 +227,10 @@ impl UserSweep<'_> {
             return Ok(0);
         }
         let table = self.table.clone();
-        let deleting = async move { table.change_all(&keys, |_, row, _| orders::delete(row)).await };
+        let delete = |key: &Key, row: &mut _, stamp| {
+            if key.kind == Kind::Ban { bans::lift(row, stamp) } else { orders::delete(row) }
+        };
+        let deleting = async move { table.change_all(&keys, delete).await };
         let (results, nodes) = self.table.spawn(deleting).await.map_err(|error| error.to_string())?;
         match nodes.into_iter().next().and_then(|own| own.error) {
             Some(error) => Err(format!("cannot delete users: {error}")),

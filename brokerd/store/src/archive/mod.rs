@@ -6,6 +6,7 @@
 
 mod apply;
 mod check;
+mod client_data;
 mod export;
 mod frame;
 mod identities;
@@ -20,6 +21,8 @@ mod tests;
 
 pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
+#[doc(hidden)]
+pub use client_data::{ClientData, client_data};
 pub use export::{ExportChunk, PartRequest, export};
 pub use identities::{Identity, export_identities, identities};
 pub use skipped::{SkippedPart, SkippedSessions};

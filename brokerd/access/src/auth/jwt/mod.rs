@@ -191,7 +191,8 @@ fn read_login(
         _ => None,
     });
     if let Some(claim) = &wanted.tenant {
-        let tenant = applicant.tenant(&applicant.attributes(username.as_deref(), statement.attributes.clone()));
+        let name = applicant.policy.trusted_name(username.as_deref(), given.username.as_deref());
+        let tenant = applicant.tenant(&applicant.attributes(name, statement.attributes.clone()));
         // `Applicant::admit` refuses a client without a valid tenant, and names the value.
         if tenant.is_ok_and(|tenant| !claims.names_tenant(claim, &tenant)) {
             return Err("the claim named by auth.jwt.tenant does not name the tenant of this client");

@@ -159,7 +159,12 @@ impl Access {
                 return Err(Denied::Unavailable);
             }
             Err(failure) => {
-                return match (failure, accepted().filter(|it| it.at.elapsed() < login.settings.cache_for)) {
+                let is_valid = |it: &AcceptedLogin| {
+                    let tenant = applicant.tenant(&applicant.attributes(name, it.login.attributes.clone()));
+                    it.at.elapsed() < login.settings.cache_for
+                        && !self.0.deleted_tenants.was_deleted_within(&tenant.unwrap_or_default(), it.at.elapsed())
+                };
+                return match (failure, accepted().filter(is_valid)) {
                     (Failure::Busy, _) => Err(Denied::Busy),
                     (_, Some(cached)) => self.admit_external(applicant, name, cached.login),
                     (_, None) if login.settings.on_down == OnDown::Next => {

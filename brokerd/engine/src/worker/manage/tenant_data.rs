@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use brokerd_access::auth::split_client_id;
 use brokerd_config::TenantRoots;
 use mqtt::Message;
 use mqtt::internal::tenant_of;
 
+use crate::worker::mailbox::Mail;
 use crate::worker::shard::Shard;
 pub use crate::worker::shard::tenant_data::Sweep;
 use crate::worker::shard::tenant_data::{sweep_delayed, sweep_sessions};
@@ -24,6 +26,21 @@ pub struct TenantFindings {
     pub delayed: AtomicU64,
     pub retained: AtomicU64,
     pub recorded: AtomicU64,
+}
+
+/// Removes a tenant from the connection logs and the traces. These are no findings, because each refused login adds to them.
+pub(super) fn forget_events(workers: &Workers, tenant: &str) {
+    let tenant = Arc::<str>::from(tenant);
+    for (worker, mailbox) in workers.mailboxes.iter().enumerate() {
+        let (tenant, traces) = (tenant.clone(), (worker == 0).then(|| workers.traces().clone()));
+        mailbox.post(Mail::Call(Box::new(move |shard: &mut Shard| {
+            shard.log().connection_log.forget_tenant(&tenant);
+            let Some(traces) = traces else { return };
+            let roots = shard.policy().extensions().tenant_roots();
+            let is_own_client = |id: &str| split_client_id(id).is_some_and(|(named, _)| *named == *tenant);
+            traces.forget(is_own_client, |topic| roots.tenant_of(topic) == Some(&*tenant));
+        })));
+    }
 }
 
 pub struct TenantSweep<'a> {
@@ -53,6 +70,7 @@ impl TenantSweep<'_> {
             return Ok(());
         }
         self.workers.tenants.forget(&self.tenant);
+        forget_events(self.workers, &self.tenant);
         self.workers.commit().await.then_some(()).ok_or_else(|| "the store accepts no changes".to_owned())
     }
 

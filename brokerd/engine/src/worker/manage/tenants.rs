@@ -6,16 +6,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use brokerd_access::auth::Identity;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_config as config;
 use mqtt::Message;
+use mqtt::publisher::Publisher;
 use platform::hash::HashMap;
+use store::SessionRecord;
 use tokio::time::Instant;
 
+use crate::worker::journal::records;
+use crate::worker::manage::tenant_data;
+use crate::worker::parts::message_events::RULE_PUBLISHER;
 pub use crate::worker::parts::tenants::questions::{ConnectionQuestion, ConnectionUsage};
 use crate::worker::parts::tenants::tenant::{Holdings, LastCount, TenantUsage};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::shard::Shard;
+use crate::worker::sessions::stored_tenant;
+use crate::worker::shard::{Shard, superseded};
 use crate::worker::workers::Workers;
 
 const PAGE_SIZE: usize = 1024;
@@ -66,7 +73,28 @@ pub fn set_tenant_limits(workers: &Workers, tenant: &str, limits: Option<config:
 
 /// Refuses the clients of these tenants, whose data is being deleted.
 pub fn set_deleted_tenants(workers: &Workers, names: BTreeSet<String>) {
-    workers.tenants.set_deleted(names);
+    // The logs have the refusals during a deletion, so they are cleared at its end.
+    for tenant in workers.tenants.set_deleted(names) {
+        tenant_data::forget_events(workers, &tenant);
+    }
+}
+
+/// Ends the sessions from before the tenants had their own client ids or topics. Call this before their clients can return.
+pub async fn retire_unreachable_sessions(workers: &Workers) {
+    workers.close_connections_paged(superseded::retire_page).await;
+}
+
+/// The client of a stored session, with its tenant and its mountpoint.
+#[must_use]
+pub fn session_owner(mut record: SessionRecord) -> Identity {
+    let tenant = stored_tenant::take_from(&mut record);
+    records::identity(record.principal, record.ip).with_stored_tenant(tenant.as_deref())
+}
+
+/// Whether a rule has published this retained message of a tenant.
+#[must_use]
+pub fn is_rule_output(message: &Message) -> bool {
+    Publisher::split(message.properties()).0 == Some(RULE_PUBLISHER)
 }
 
 /// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.

@@ -1,6 +1,6 @@
 //! A session with its connection and the data around it.
 
-use brokerd_access::auth::{Action, Check, Credentials, DecisionCache, Identity, Policy};
+use brokerd_access::auth::{Action, Check, Credentials, DecisionCache, Identity, Policy, split_client_id};
 use brokerd_base::registry::Epoch;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Session;
@@ -100,9 +100,15 @@ impl Entry {
         store::internal::successor_id(self.session.client_id()).is_some()
     }
 
-    /// Whether its client would get another session, because `tenants.separate_client_ids` was turned on.
+    /// Whether no client can resume it, because it is from before the tenants had their own client ids or topics.
     pub(crate) fn is_unreachable(&self, policy: &Policy) -> bool {
-        policy.extensions().tenants.separate_client_ids && self.identity.lacks_separate_id() && !self.is_superseded()
+        let (settings, tenant) = (policy.extensions(), self.identity.tenant());
+        let needs_separate_id = || !tenant.is_empty() || split_client_id(self.session.client_id()).is_some();
+        let has_old_id =
+            settings.tenants.separate_client_ids && !self.identity.has_separate_id() && needs_separate_id();
+        let has_old_topics =
+            !tenant.is_empty() && self.identity.mountpoint().is_none() && settings.mounts_all_clients_of(tenant);
+        (has_old_id || has_old_topics) && !self.is_superseded()
     }
 
     /// Whether a user of the same name has replaced its owner, while the session was on a disk or in an archive.

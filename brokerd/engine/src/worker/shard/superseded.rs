@@ -22,27 +22,54 @@ pub(super) fn set_aside(shard: &mut Shard, slot: Slot) -> bool {
     set_aside_for(shard, slot, &shard.sessions.client_id(slot))
 }
 
-/// Ends a session that no client can reach. Its queue waits for the session that the client gets instead. Returns the work
-/// as a number of visited sessions.
+/// Ends a session that no client can reach, once the node has started. Returns the work as a number of visited sessions.
 pub(super) fn retire_if_unreachable(shard: &mut Shard, slot: Slot) -> usize {
     const WORK: usize = 16;
-    let Some(entry) = shard.sessions.at(slot).filter(|it| it.is_unreachable(shard.authorizer.policy())) else {
-        return 0;
-    };
-    let is_settled = shard.wakeup.timers_started && !shard.wakeup.is_importing && shard.service().is_serving();
-    if entry.conn.is_some() || shard.takeovers.is_moving_or_claimed(entry) || !is_settled {
-        shard.needs_sweep = true;
+    if !shard.sessions.at(slot).is_some_and(|it| it.is_unreachable(shard.authorizer.policy())) {
         return 0;
     }
-    let successor = tenant_client_id(entry.identity.tenant(), entry.session.client_id());
-    shard.log().session_state(slot, "a session ends, because its tenant has separate client ids now");
-    if !set_aside_for(shard, slot, &successor) {
+    if shard.wakeup.timers_started && try_retire(shard, slot) {
+        return WORK;
+    }
+    shard.needs_sweep = true;
+    0
+}
+
+/// Ends the unreachable sessions of a page without waiting for the next sweep. Returns the next place, and their number.
+pub(crate) fn retire_page(shard: &mut Shard, place: u32) -> (Option<u32>, u64) {
+    const PAGE_SIZE: usize = 1024;
+    let mut slots = Vec::new();
+    let next = shard.sessions.visit_page(place, PAGE_SIZE, |slot, entry| {
+        if entry.is_unreachable(shard.authorizer.policy()) {
+            slots.push(slot);
+        }
+    });
+    let retired = slots.iter().filter(|slot| try_retire(shard, **slot)).count();
+    shard.needs_sweep |= retired < slots.len();
+    (next, retired as u64)
+}
+
+/// Frees the client id and the subscriptions of an unreachable session. Its queue waits for the session that the client
+/// gets instead, which takes it only with the same mountpoint. Returns false if that has to wait.
+fn try_retire(shard: &mut Shard, slot: Slot) -> bool {
+    let Some(entry) = shard.sessions.at(slot) else { return true };
+    let is_settled = !shard.wakeup.is_importing && shard.service().is_serving();
+    if entry.conn.is_some() || shard.takeovers.is_moving_or_claimed(entry) || !is_settled {
+        return false;
+    }
+    let (tenant, client_id) = (entry.identity.tenant(), entry.session.client_id());
+    let has_successor = !tenant.is_empty();
+    let gets_separate_id = shard.policy().extensions().tenants.separate_client_ids && !entry.identity.has_separate_id();
+    let successor = if gets_separate_id { tenant_client_id(tenant, client_id) } else { client_id.to_string() };
+    shard.log().session_state(slot, "a session ends, because tenants have their own client ids or topics now");
+    shard.begin_turn();
+    if !has_successor || !set_aside_for(shard, slot, &successor) {
         shard.end_session(slot, Counter::SessionDiscarded);
-    } else if let Some(entry) = shard.sessions.at_mut(slot) {
+    } else if gets_separate_id && let Some(entry) = shard.sessions.at_mut(slot) {
         entry.identity.separate();
         shard.save_session(slot);
     }
-    WORK
+    true
 }
 
 fn set_aside_for(shard: &mut Shard, slot: Slot, successor: &str) -> bool {

@@ -10,7 +10,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use brokerd_access::auth::{Access, Identity, Policy};
+use brokerd_access::auth::{Access, Identity, Policy, split_client_id};
 use brokerd_base::alarms::Repeats;
 use brokerd_base::time::{NodeClock, wall_millis};
 use brokerd_base::trace;
@@ -240,7 +240,11 @@ impl<'a> ClientLog<'a> {
         let session_id =
             client_id.and_then(|id| self.policy.claimed_session_id(&caller.listener.config, id, caller.user));
         if let Some(id) = session_id.as_deref().or(client_id) {
-            self.connection_log.refused(id, caller, reason);
+            let tenant = match split_client_id(id) {
+                Some((tenant, _)) => tenant.into(),
+                None => self.policy.claimed_tenant(&caller.listener.config, id, caller.user).unwrap_or_default(),
+            };
+            self.connection_log.refused(id, &tenant, caller, reason);
         }
         if self.tracer.is_on() {
             self.tracer.refused(caller, reason, session_id.as_deref());

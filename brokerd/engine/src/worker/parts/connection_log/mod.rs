@@ -4,6 +4,7 @@
 mod table;
 
 use std::cell::{Cell, RefCell};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -45,6 +46,8 @@ struct Logged {
     ip: IpAddr,
     port: u16,
     kind: Kind,
+    /// Finds the events of a deleted tenant, also if client ids do not name it. A name would make each event larger.
+    tenant_hash: u32,
     /// `None` for an event without a connection.
     listener: Option<Arc<Listener>>,
     /// Replaces the usual reason.
@@ -73,7 +76,11 @@ impl Event for Logged {
     }
 
     fn absorb(&mut self, next: &Self) -> bool {
-        let is_repeated = self.is_refusal() && next.is_refusal() && self.ip == next.ip && self.reason == next.reason;
+        let is_repeated = self.is_refusal()
+            && next.is_refusal()
+            && self.ip == next.ip
+            && self.tenant_hash == next.tenant_hash
+            && self.reason == next.reason;
         if is_repeated {
             (self.at, self.port, self.count) = (next.at, next.port, self.count.saturating_add(1));
         }
@@ -81,10 +88,23 @@ impl Event for Logged {
     }
 }
 
+fn tenant_hash(tenant: &str) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(tenant) as u32
+}
+
 impl Logged {
-    fn new(connected: &Connected, at: u64, kind: Kind, reason: Option<Box<str>>) -> Self {
+    fn new(connected: &Connected, tenant: &str, at: u64, kind: Kind, reason: Option<Box<str>>) -> Self {
         let (peer, listener) = (connected.peer(), Some(connected.through().clone()));
-        Self { at, count: 1, ip: peer.ip(), port: peer.port(), kind, listener, reason }
+        Self {
+            at,
+            count: 1,
+            ip: peer.ip(),
+            port: peer.port(),
+            kind,
+            tenant_hash: tenant_hash(tenant),
+            listener,
+            reason,
+        }
     }
 
     fn describe(&self) -> ConnectionEvent {
@@ -146,7 +166,7 @@ impl ConnectionLog {
 
     fn add_for_session(&self, entry: &Entry, at: u64, kind: Kind, reason: Option<Box<str>>) {
         let Some(conn) = entry.conn.as_ref().filter(|_| self.is_on && !entry.is_bridge()) else { return };
-        let event = Logged::new(&conn.connected, at, kind, reason);
+        let event = Logged::new(&conn.connected, entry.identity.tenant(), at, kind, reason);
         let source = (event.ip, entry.identity.principal.full_name(), entry.session.expiry() > 0);
         self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
     }
@@ -163,12 +183,14 @@ impl ConnectionLog {
         let how = if entry.session.is_over(now) { "has expired" } else { "was ended" };
         let reason = Some(format!("its session {how}; undelivered messages: {}", in_flight + queued).into());
         let (ip, kind) = (entry.identity.ip(), Kind::SessionEnded);
-        let event = Logged { at: wall_millis(), count: 1, ip, port: 0, kind, listener: None, reason };
+        let tenant_hash = tenant_hash(entry.identity.tenant());
+        let event = Logged { at: wall_millis(), count: 1, ip, port: 0, kind, tenant_hash, listener: None, reason };
         let source = (ip, entry.identity.principal.full_name(), true);
         self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
     }
 
-    pub(crate) fn refused(&self, client_id: &str, caller: ClientInfo<'_>, reason: &str) {
+    /// `tenant` is the one that the client has asked for, or empty.
+    pub(crate) fn refused(&self, client_id: &str, tenant: &str, caller: ClientInfo<'_>, reason: &str) {
         if !self.is_on || caller.listener.is_of_bridges() {
             return;
         }
@@ -180,10 +202,23 @@ impl ConnectionLog {
             text = format!("{text} (user {})", shortened(user));
         }
         let (ip, port, listener) = (caller.peer.ip(), caller.peer.port(), Some(caller.listener.clone()));
-        let event =
-            Logged { at: wall_millis(), count: 1, ip, port, kind: Kind::Refused, listener, reason: Some(text.into()) };
+        let event = Logged {
+            at: wall_millis(),
+            count: 1,
+            ip,
+            port,
+            kind: Kind::Refused,
+            tenant_hash: tenant_hash(tenant),
+            listener,
+            reason: Some(text.into()),
+        };
         // The user name is not verified, so it must not spread one source over the table.
         self.count_evictions(self.table.borrow_mut().add(&client_id.into(), &ip, event));
+    }
+
+    pub(crate) fn forget_tenant(&self, tenant: &str) {
+        let hash = tenant_hash(tenant);
+        self.table.borrow_mut().remove_events(|event| event.tenant_hash == hash);
     }
 
     fn count_evictions(&self, count: u64) {

@@ -136,6 +136,22 @@ impl<E: Event> Table<E> {
         }
     }
 
+    /// Forgets the clients that have no other events.
+    pub(super) fn remove_events(&mut self, is_removed: impl Fn(&E) -> bool) {
+        let count = self.clients.len();
+        self.clients.retain(|client_id, client| {
+            client.events.retain(|event| !is_removed(event));
+            let size = if client.events.is_empty() { 0 } else { client.size(client_id) };
+            let freed = std::mem::replace(&mut client.bytes, size) - size;
+            self.lanes[usize::from(client.lane)].bytes -= freed;
+            self.bytes -= freed;
+            size > 0
+        });
+        if self.clients.len() < count {
+            self.lanes.iter_mut().for_each(|lane| lane.clients.retain(|id| self.clients.contains_key(id)));
+        }
+    }
+
     pub(super) fn events_of(&self, client_id: &str) -> &[E] {
         self.clients.get(client_id).map_or(&[], |client| &client.events)
     }
@@ -199,6 +215,9 @@ mod tests {
         let mut table = Table::new(4000, 0);
         for step in 0..20_000_u64 {
             table.add(&id("c", step * 7 % 23), &(step % 11), (step, step % 3 == 0));
+            if step % 100 == 0 {
+                table.remove_events(|(at, _)| at % 23 < 12);
+            }
             assert!(table.bytes <= 4000);
         }
         assert_eq!(table.lanes.iter().map(|lane| lane.bytes).sum::<usize>(), table.bytes);

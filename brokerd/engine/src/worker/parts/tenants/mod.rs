@@ -82,9 +82,11 @@ impl Tenants {
         }
     }
 
-    pub(crate) fn set_deleted(&self, names: BTreeSet<String>) {
-        let former = std::mem::replace(&mut self.table.write().deleted, names);
+    /// Returns the tenants whose deletion has ended.
+    pub(crate) fn set_deleted(&self, names: BTreeSet<String>) -> BTreeSet<String> {
+        let former = std::mem::replace(&mut self.table.write().deleted, names.clone());
         former.iter().for_each(|name| self.forget(name));
+        &former - &names
     }
 
     /// Takes a deleted tenant out of lists and metrics, unless it has connections or limits.
