@@ -26,7 +26,7 @@ const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 ///
 /// Checks the kernel, memory, clocks, certificates, secrets, versions, routes and the store,
 /// including the settings of Redis, PostgreSQL or MySQL. Sends a test request to each backend for
-/// logins or permissions, and fetches the keys of tokens. Warns if tenants can reach each other. The
+/// logins or permissions, and fetches the keys of tokens. Compares the settings of tenants. The
 /// last lines say what was checked.
 ///
 /// The exit code is 0 if all nodes responded, even if they found problems. With --check, it is 8

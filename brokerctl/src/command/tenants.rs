@@ -60,7 +60,8 @@ pub(crate) enum Tenants {
     /// Delete a tenant with its users, access rules, sessions and messages
     ///
     /// The command shows what will go, and asks. That includes retained, delayed and recorded
-    /// messages. Messages that wait for a bridge or for another tenant's client stay, and so do bans.
+    /// messages. Its bans and dead letters go too, and its tokens are no longer valid. Messages that
+    /// wait for a bridge or for another tenant's client stay.
     ///
     /// The nodes finish the deletion by themselves, also after a restart. Run the command again to
     /// see their progress.

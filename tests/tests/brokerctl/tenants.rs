@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tests::cluster::{Cluster, wait_for_states};
 use tests::ctl::CtlOutput;
-use tests::http_service::Service;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;
 use tests::raw::Raw;
-use tests::tokens::Tokens;
 
 async fn table(node: &Node, line: &str) -> CtlOutput {
     node.ctl().table(&line.split(' ').collect::<Vec<_>>()).await
@@ -161,62 +159,6 @@ async fn findings(node: &Node) -> BTreeMap<String, String> {
     let text = |value: &serde_json::Value| value.as_str().unwrap().to_owned();
     let all = all.as_array().unwrap().iter().map(|it| (text(&it["check"]), text(&it["what"])));
     all.filter(|(check, _)| check.starts_with("tenant")).collect()
-}
-
-#[tokio::test]
-async fn doctor_follows_the_isolation_of_tenants_across_reloads() {
-    let (tokens, file) = (Tokens::default(), tempfile::NamedTempFile::new().unwrap());
-    let service = Service::start(|_| (200, r#"{"result":"deny"}"#.into())).await;
-    let configure = |listeners: &[(&str, &str)], jwt: &str, body: &str| {
-        let mut text =
-            "client_attrs = [{ name = 'claimed', claim = 'org' }, { name = 'own', from = 'clientid' }]\n".to_owned();
-        text += &format!("[auth]\nsources = ['jwt', 'http']\n{}{jwt}\n", tokens.config_section());
-        text += &format!("[auth.http]\nurl = '{}'\nbody = '{{\"user\":\"${{username}}{body}\"}}'\n", service.url());
-        for (name, keys) in listeners {
-            text += &format!("[listeners.tcp.{name}]\nbind = '127.0.0.1:0'\n{keys}\n");
-        }
-        std::fs::write(&file, text).unwrap();
-    };
-    configure(&[("a", "tenant = 'a'"), ("b", "tenant = 'a'")], "", "");
-    let options = NodeOptions::single("n1").set("listeners.tcp.default.mountpoint", "staff/");
-    let node = Node::start(NodeOptions { config_file: Some(file.path().into()), ..options }).await;
-    assert_eq!(findings(&node).await, BTreeMap::new(), "one tenant cannot reach another");
-
-    let reload = async || {
-        node.ctl().run(&["conf", "reload"]).await.ok();
-        let mut found = findings(&node).await;
-        assert!(found.remove("tenant_client_ids").is_some(), "{found:?}");
-        found.into_values().collect::<Vec<_>>()
-    };
-    configure(&[("a", "tenant = 'a'"), ("b", "tenant = 'b'")], "", "");
-    let expected = [
-        "a login backend does not learn the tenant of a client: auth.http on tcp:a, tcp:b",
-        "a token of any tenant is valid on tcp:a, tcp:b",
-        "tenants share topics on tcp:a, tcp:b",
-    ];
-    assert_eq!(reload().await, expected);
-
-    let mounted = |tenant: &str| format!("tenant = '{tenant}'\nmountpoint = '${{tenant}}/'");
-    configure(&[("a", &mounted("a")), ("b", &mounted("b"))], "tenant = 'org'", "@${listener}");
-    assert_eq!(reload().await, [""; 0]);
-    configure(
-        &[
-            ("a", &format!("{}\nsources = ['jwt']", mounted("a"))),
-            ("b", &format!("{}\nsources = ['http']", mounted("b"))),
-        ],
-        "",
-        "",
-    );
-    assert_eq!(reload().await, [""; 0], "each source serves one tenant");
-    configure(&[("a", &mounted("${client_attrs.claimed}"))], "", "");
-    assert_eq!(reload().await, [""; 0], "the login itself names the tenant");
-    let with_open = [("a", &*mounted("${client_attrs.claimed}")), ("open", "")];
-    configure(&with_open, "", "@${listener}");
-    assert_eq!(reload().await, ["a tenant's token or password is also valid without a mountpoint, on tcp:open"]);
-    configure(&with_open, "tenant = 'org'", "@${listener}");
-    assert_eq!(reload().await, [""; 0]);
-    configure(&[("a", &mounted("${client_attrs.own}"))], "", "@${listener}");
-    assert_eq!(reload().await, expected[..2].iter().map(|it| it.replace(", tcp:b", "")).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -103,6 +103,9 @@ async fn changed_file_adds_a_tenant_whose_user_can_log_in() {
     let find = async || broker.listener_address("tcp:acme").ok_or_else(String::new);
     let address = eventually(MAX_WAIT, "the listener is open", find).await;
     Raw::connect(address, &Connect::v5("pump").property(auth_properties("KNOCK", b""))).await;
+    let without_tenant = broker.listener_address("tcp:default").unwrap();
+    let refused = Raw::try_connect(without_tenant, &Connect::v5("pump").property(auth_properties("KNOCK", b""))).await;
+    assert_eq!(refused.1.code, 0x87, "there it would reach all topics");
     assert_eq!(user("", "acme\0ann"), None);
     broker.stop().await;
 }

@@ -17,6 +17,7 @@ const ORG: &str = "auth.identities = true\nclient_attrs = [{ name = 'org', from 
 fn plain_load_refuses_what_it_would_drop() {
     for text in [
         "listeners.tcp.default.mountpoint = 'a/'",
+        "listeners.tcp.default.tenant = 'acme'",
         "tenants.separate_client_ids = true",
         "tenants.limits.acme.max_connections = 1",
         "authz.include_mountpoint = true",
@@ -50,24 +51,6 @@ fn own_limits_default_to_the_common_ones() {
     let running = running("[tenants]\nmessages_rate = 5\nlimits.acme.max_connections = 7").unwrap();
     let limits = ["acme", "bolt"].map(|name| running.extensions().tenants.limits_of(name));
     assert_eq!(limits.map(|it| (it.max_connections, it.messages_rate)), [(7, 5), (0, 5)]);
-}
-
-#[test]
-fn overlapping_mountpoints_are_found() {
-    const ANY: &str = "${client_attrs.org}";
-    for (one, other, shares_topics) in [
-        (("acme", "${tenant}/"), ("bolt", "${tenant}/"), false),
-        (("acme", "a/"), ("bolt", "a/b/"), true),
-        (("acme", "a/"), ("bolt", ""), true),
-        (("acme", "${username}/"), ("bolt", "${username}/"), true),
-        (("acme", "${tenant}/"), (ANY, "${client_attrs.org}/"), false),
-        (("acme", "acme/"), (ANY, "${tenant}/"), false),
-        (("acme", "staff/"), (ANY, "${tenant}/"), true),
-    ] {
-        let text = [ORG, &listener("one", one.0, one.1), &listener("other", other.0, other.1)].concat();
-        let pairs = running(&text).unwrap().extensions().listeners_of_different_tenants();
-        assert_eq!(pairs.iter().any(|pair| pair.shares_topics), shares_topics, "{one:?} {other:?}");
-    }
 }
 
 #[test]

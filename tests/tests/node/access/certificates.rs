@@ -116,10 +116,10 @@ async fn tenants_separate_users_with_one_name() {
     };
     assert_eq!((code(here, &ours, "a").await, code(here, &theirs, "b").await), (0, 0x86));
     assert_eq!((code(there, &theirs, "b").await, code(there, &ours, "a").await), (0, 0x86));
-    assert_eq!(code(there, &theirs, "a").await, 0x87, "the session is of the other ann");
+    assert_eq!(code(there, &theirs, "a").await, 0, "the other ann has another session");
     let mut client = tests::raw::Raw::connect(there, &Connect::v5("b").persistent().login("ann", &theirs)).await;
     assert_eq!((client.subscribe("acme/ann", 0).await, client.subscribe("other", 0).await), (0, 0x87));
-    let clients = node.ctl().run(&["clients", "list", "--filter", "clientid=b"]).await.ok();
+    let clients = node.ctl().run(&["clients", "list", "--filter", "clientid=@acme:b"]).await.ok();
     assert_eq!(clients[0]["username"], "ann", "{clients}");
     let disabled = node.ctl().run(&["users", "disable", "ann", "--tenant", "acme"]).await.ok();
     assert_eq!(disabled["nodes"][0]["closed"], 1, "{disabled}");

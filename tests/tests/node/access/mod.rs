@@ -14,6 +14,7 @@ mod remedies;
 mod rules;
 mod scram;
 mod sources;
+mod tenant_isolation;
 mod tenants;
 mod user_database;
 mod user_rules;

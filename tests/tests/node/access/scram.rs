@@ -135,7 +135,9 @@ async fn scram_accepts_both_passwords_during_rotation() {
 async fn scram_respects_tenant_and_sources() {
     let options = options().set("listeners.tcp.default.tenant", "acme").set("listeners.tcp.other.bind", "127.0.0.1:0");
     let tokens = tests::tokens::Tokens::default();
-    let node = Node::start(tokens.configure(options).set("listeners.tcp.other.sources", "jwt")).await;
+    let node =
+        Node::start(tokens.configure(options).set("listeners.tcp.other.sources", "jwt").set("auth.jwt.tenant", "org"))
+            .await;
     run_users_command(&node, "add ann", "of nobody");
     run_users_command(&node, "add ann --tenant acme", "of acme");
     assert_eq!(connack_code(&node, "c", "ann", "of nobody").await, 0x86);

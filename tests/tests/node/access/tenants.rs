@@ -21,6 +21,12 @@ fn mounted(options: NodeOptions, mountpoint: &str) -> NodeOptions {
     options.set("listeners.tcp.default.mountpoint", mountpoint).set("listeners.tcp.all.bind", "127.0.0.1:0")
 }
 
+fn with_tenant_of_login(options: NodeOptions) -> NodeOptions {
+    options
+        .set("listeners.tcp.default.tenant", "${client_attrs.org}")
+        .set("listeners.tcp.default.mountpoint", "${tenant}/")
+}
+
 fn single() -> NodeOptions {
     NodeOptions::single("n1")
 }
@@ -151,9 +157,8 @@ async fn backends_give_and_get_attributes() {
     let permissions = Service::start(move |body| (if is_wanted(body) { 204 } else { 403 }, String::new())).await;
     let body = r#"{"all": "${tenant} ${client_attrs.site} ${mountpoint} ${clientid} ${username} ${topic}"}"#;
     let options = single().set("auth.http.url", &logins.url()).set("authz.http.url", &permissions.url());
-    let options = options.set("authz.http.body", &format!("'{body}'")).set("tenants.separate_client_ids", "true");
-    let options = options.set("listeners.tcp.default.tenant", "${client_attrs.org}");
-    let node = Node::start(mounted(options, "${tenant}/")).await;
+    let options = options.set("authz.http.body", &format!("'{body}'"));
+    let node = Node::start(with_tenant_of_login(options)).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("gw-1").login("ann", "x")).await;
     assert_eq!([client.subscribe("open", 1).await, client.subscribe("shut", 1).await], [1, NOT_AUTHORIZED]);
     assert_eq!([client.try_publish("open", b"x").await, client.try_publish("shut", b"x").await], [0, NOT_AUTHORIZED]);
@@ -246,6 +251,8 @@ async fn anonymous_session_of_a_tenant_outlasts_a_restart() {
     let options = single().set("auth.acl_file", &files.rules().display().to_string()).set("auth.identities", "true");
     let options = options.set("listeners.tcp.default.allow_anonymous", "true");
     let options = options.set("persistence.backend", "disk").set("listeners.tcp.default.tenant", "acme");
+    // The principal of such a session lacks the tenant.
+    let options = options.set("listeners.tcp.default.mountpoint", "").set("tenants.separate_client_ids", "false");
     let (mut node, connect) = (Node::start(options).await, Connect::v5("asleep").persistent());
     let mut client = Raw::connect(node.mqtt(), &connect).await;
     assert_eq!(client.subscribe("acme/#", 1).await, 1);
@@ -390,9 +397,8 @@ async fn separate_client_id_is_hidden_from_its_client() {
 async fn rules_name_a_client_with_or_without_its_tenant() {
     let (tokens, files) = (Tokens::default(), AuthFiles::new(&[], "deny client @acme:gw-1 publish file\n"));
     let options = tokens.configure(single()).set("auth.acl_file", &files.rules().display().to_string());
-    let options = options.set("authz.no_match", "allow").set("tenants.separate_client_ids", "true");
-    let node =
-        Node::start(mounted(options.set("listeners.tcp.default.tenant", "${client_attrs.org}"), "${tenant}/")).await;
+    let options = options.set("authz.no_match", "allow");
+    let node = Node::start(with_tenant_of_login(options)).await;
     let mut clients = Vec::new();
     for org in ["acme", "bolt"] {
         clients.push(
@@ -417,6 +423,7 @@ async fn rules_name_a_client_with_or_without_its_tenant() {
 async fn flapping_client_without_a_tenant_spares_the_tenants() {
     let tokens = Tokens::default();
     let options = tokens.configure(single()).set("listeners.tcp.default.tenant", "acme");
+    let options = options.set("tenants.shared_sources", "jwt");
     let options = options.set("auth.flapping_detect.enable", "true").set("auth.flapping_detect.max_count", "3");
     let node = Node::start(mounted(options.set("tenants.separate_client_ids", "true"), "acme/")).await;
     let connect = with_token(&tokens, "gw-1", &json!({}));
@@ -436,8 +443,7 @@ async fn outage_keeps_the_logins_of_tenants_apart() {
     let answer = |org: &str| json!({ "result": "allow", "client_attrs": { "org": org } }).to_string();
     let logins = Service::start(move |body| (200, answer(if body.contains("acme-") { "acme" } else { "bolt" }))).await;
     let options = single().set("auth.http.url", &logins.url()).set("auth.http.on_down", "cached");
-    let options = options.set("listeners.tcp.default.tenant", "${client_attrs.org}");
-    let node = Node::start(mounted(options.set("tenants.separate_client_ids", "true"), "${tenant}/")).await;
+    let node = Node::start(with_tenant_of_login(options)).await;
     let connect = |password| Connect::v5("gw-1").login("ann", password);
     for password in ["acme-old", "acme-new", "bolt-new"] {
         Raw::connect(node.mqtt(), &connect(password)).await.publish_retained("t", password.as_bytes(), 1).await;

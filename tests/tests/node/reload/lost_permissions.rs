@@ -326,12 +326,12 @@ async fn explain_agrees_with_the_node_of_the_client() {
     };
     for (filter, qos, is_allowed) in [("old", 0, false), ("old", 1, true), ("other", 1, false)] {
         assert_eq!(client.subscribe(filter, qos).await == qos, is_allowed, "{filter} {qos}");
-        let said = explain(&[filter, "--client-id", "c", "--qos", &qos.to_string()]).await;
+        let said = explain(&[filter, "--client-id", "@acme:c", "--qos", &qos.to_string()]).await;
         assert_eq!((&said["allowed"], &said["notes"]), (&json!(is_allowed), &json!([])), "{filter} {qos}: {said}");
     }
     let said = explain(&["other", "--tenant", "acme", "--qos", "1"]).await;
     assert!(said["allowed"] == true && said["notes"].to_string().contains("token"), "{said}");
-    let shown = first.node.ctl().run(&["clients", "show", "c"]).await.ok();
+    let shown = first.node.ctl().run(&["clients", "show", "@acme:c"]).await.ok();
     let causes = [0, 1].map(|at| &shown["refusals"][at]["cause"]);
     assert_eq!(causes, ["`authz.http` denies it", "the `acl` of its token or login denies it"]);
 }

@@ -10,7 +10,7 @@ use super::*;
 const SITE: &str = "[[client_attrs]]\nname = 'site'\nfrom = 'clientid'\nregex = '^([a-z]+)\\.'\n";
 const TENANT: &str = "[listeners.tcp.default]\ntenant = 'acme'\nmountpoint = 'of/${tenant}/'\n";
 const EVENT_RULE: &str = r#"[rules.events]
-    sql = '''SELECT event, tenant, mountpoint, client_attrs.site AS site FROM "$events/#" WHERE clientid = 'oslo.pump' '''
+    sql = '''SELECT event, tenant, mountpoint, client_attrs.site AS site FROM "$events/#" WHERE clientid = '@acme:oslo.pump' '''
     actions = [{ function = "republish", args = { topic = "of/acme/seen", payload = "${event} ${tenant} ${mountpoint} ${site}" } }]
     "#;
 

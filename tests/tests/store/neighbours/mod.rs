@@ -1,5 +1,6 @@
 //! A tenant or a history never harms its neighbours.
 
+mod former_tenant;
 mod histories;
 mod limits;
 mod pools;
