@@ -22,11 +22,12 @@ pub use crate::worker::manage::superseded::{
 };
 pub use crate::worker::manage::tenant_data::{Sweep, TenantFindings, TenantSweep};
 pub use crate::worker::manage::tenants::{
-    ConnectionQuestion, ConnectionUsage, is_rule_output, retire_unreachable_sessions, session_owner,
-    sessions_without_tenant, set_deleted_tenants, set_has_neighbours, set_live_peers, set_tenant_limits,
-    take_connection_questions, tenant_connections,
+    ConnectionQuestion, ConnectionUsage, retire_unreachable_sessions, session_owner, sessions_without_tenant,
+    set_deleted_tenants, set_has_neighbours, set_live_peers, set_tenant_limits, take_connection_questions,
+    tenant_connections,
 };
 pub use crate::worker::parts::connection_log::ConnectionEvent;
+pub use crate::worker::parts::retained_outputs::is_rule_output;
 pub use crate::worker::sessions::drops::Drops;
 pub use crate::worker::sessions::end_cause::EndCause;
 pub use crate::worker::start::{

@@ -187,6 +187,8 @@ async fn data_of_isolated_tenants_needs_no_choice() {
     node.terminate().await;
     node.restart().await;
     assert!(node.ctl().run(&["retainer", "topics"]).await.stdout.contains("\"last\""));
+    let of_tenant = node.ctl().run(&["tenants", "delete", "acme", "--dry-run"]).await.ok();
+    assert_eq!(of_tenant["retained"], 2, "the output of the rule counts for the tenant");
     assert_eq!(resume(&node, "valve").await.0.receive().await.text(), "on");
 }
 

@@ -10,14 +10,12 @@ use brokerd_access::auth::Identity;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_config as config;
 use mqtt::Message;
-use mqtt::publisher::Publisher;
 use platform::hash::HashMap;
 use store::SessionRecord;
 use tokio::time::Instant;
 
 use crate::worker::journal::records;
 use crate::worker::manage::tenant_data;
-use crate::worker::parts::message_events::RULE_PUBLISHER;
 pub use crate::worker::parts::tenants::questions::{ConnectionQuestion, ConnectionUsage};
 use crate::worker::parts::tenants::tenant::{Holdings, LastCount, TenantUsage};
 use crate::worker::sessions::entry::Entry;
@@ -89,12 +87,6 @@ pub async fn retire_unreachable_sessions(workers: &Workers) {
 pub fn session_owner(mut record: SessionRecord) -> Identity {
     let tenant = stored_tenant::take_from(&mut record);
     records::identity(record.principal, record.ip).with_stored_tenant(tenant.as_deref())
-}
-
-/// Whether a rule has published this retained message of a tenant.
-#[must_use]
-pub fn is_rule_output(message: &Message) -> bool {
-    Publisher::split(message.properties()).0 == Some(RULE_PUBLISHER)
 }
 
 /// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
-use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
+use crate::worker::parts::retained_outputs;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, observe, pipeline};
@@ -41,12 +41,10 @@ pub(crate) struct EventBatch {
 
 /// An output that a queue or a store keeps counts for the tenant of its original.
 fn name_tenant(Output { message, destination, .. }: &mut Output, tenant: &str) {
-    let publisher = Publisher::split(message.properties()).0;
     if matches!(destination, Destination::Bridge(_)) || !message.retain && topic::is_delayed(message.topic()) {
-        *message = with_owner(message, publisher, tenant);
+        *message = with_owner(message, Publisher::split(message.properties()).0, tenant);
     } else if message.retain {
-        // It may lie outside the tenant's mountpoint. A start must not take it for a message of a client that had none.
-        *message = with_owner(message, publisher.or(Some(RULE_PUBLISHER)), tenant);
+        *message = retained_outputs::with_tenant(message, tenant);
     }
 }
 
