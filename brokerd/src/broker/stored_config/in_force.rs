@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use std::time::Duration;
 
 use brokerd_access::auth::Access;
 use brokerd_access::identities::Identities;
