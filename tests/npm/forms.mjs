@@ -1,6 +1,9 @@
 // What the scripts for the dashboard's forms share.
 import { click, dialog, page, see } from './dashboard.mjs';
 
+export const USERS = '/authentication/password_based:built_in_database/users';
+export const RULES = '/authorization/sources/built_in_database/rules';
+
 export const input = (label, within = dialog) => within.getByRole('textbox', { name: label, exact: true });
 
 /** Fills the fields of the open form, by their labels. */

@@ -103,6 +103,7 @@ files! {
     "/topics.js" = "topics.js": SCRIPT,
     "/tree-model.js" = "tree-model.js": SCRIPT,
     "/tree.js" = "tree.js": SCRIPT,
+    "/user-groups.js" = "user-groups.js": SCRIPT,
     "/users.js" = "users.js": SCRIPT,
     "/watch.js" = "watch.js": SCRIPT,
     "/words.js" = "words.js": SCRIPT,

@@ -109,12 +109,56 @@ impl Listings {
         self.render(asked, &place)
     }
 
+    /// A further page of a list whose keys were collected earlier.
+    pub(super) fn resume<'a>(&'a self, asked: &'a PageRequest) -> Option<LivePage<'a>> {
+        self.find(asked).map(|place| LivePage::new(self, asked, place))
+    }
+
+    /// The requested page of a list with these keys.
+    pub(super) fn start<'a>(&'a self, asked: &'a PageRequest, keys: StringArena) -> LivePage<'a> {
+        LivePage::new(self, asked, self.begin(asked, keys, false))
+    }
+
     fn render(&self, asked: &PageRequest, place: &PageRange) -> Answer {
         let limit = usize::try_from(asked.page.limit).unwrap_or(usize::MAX);
         let end = place.start.saturating_add(limit).min(place.end);
         self.record_read(place, asked.page, end);
         let rows: Vec<&str> = (place.start..end).map(|row| place.rows.get(row)).collect();
         asked.page.answer(&rows.join(","), place.rows.len() as u64, end < place.rows.len())
+    }
+}
+
+/// A page whose rows the caller reads by their keys. Forms start from such rows, so an earlier copy would not do.
+pub(super) struct LivePage<'a> {
+    listings: &'a Listings,
+    asked: &'a PageRequest,
+    place: PageRange,
+    next: usize,
+    rows: Vec<String>,
+}
+
+impl<'a> LivePage<'a> {
+    const fn new(listings: &'a Listings, asked: &'a PageRequest, place: PageRange) -> Self {
+        Self { listings, asked, next: place.start, place, rows: Vec::new() }
+    }
+
+    /// `None` once the page is full. The caller skips a key whose row is gone.
+    pub(super) fn next_key(&mut self) -> Option<String> {
+        if self.next >= self.place.end || self.rows.len() as u64 >= self.asked.page.limit {
+            return None;
+        }
+        self.next += 1;
+        Some(self.place.rows.get(self.next - 1).to_owned())
+    }
+
+    pub(super) fn push<S: Serialize>(&mut self, row: S) -> Result<(), ApiError> {
+        self.rows.push(json(&row)?);
+        Ok(())
+    }
+
+    pub(super) fn finish(self) -> Answer {
+        self.listings.record_read(&self.place, self.asked.page, self.next);
+        self.asked.page.answer(&self.rows.join(","), self.place.rows.len() as u64, self.next < self.place.rows.len())
     }
 }
 

@@ -8,7 +8,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045, 1050, 1051, 1052, 1053"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045, 1050, 1051, 1052, 1053, 1060"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -83,6 +83,39 @@ pub mod query_request {
         /// Removes the messages that wait for this client id.
         #[prost(string, tag = "1053")]
         ClientPurge(::prost::alloc::string::String),
+        /// Only for other nodes. The answer is `conditional_change` or `outdated`.
+        #[prost(message, tag = "1060")]
+        ConditionalChange(super::QueryConditionalChange),
+    }
+}
+/// A change that is made only if its resource still has the version that the caller has read.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryConditionalChange {
+    #[prost(string, tag = "5")]
+    pub etag: ::prost::alloc::string::String,
+    /// Without it, a node that could make the change answers `started`.
+    #[prost(message, optional, tag = "6")]
+    pub order: ::core::option::Option<NodeQuestion>,
+    #[prost(oneof = "query_conditional_change::Resource", tags = "1, 2, 3, 4")]
+    pub resource: ::core::option::Option<query_conditional_change::Resource>,
+}
+/// Nested message and enum types in `QueryConditionalChange`.
+pub mod query_conditional_change {
+    #[non_exhaustive]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Resource {
+        /// One row of the user database.
+        #[prost(message, tag = "1")]
+        Row(super::IdentityQuestion),
+        /// The row of a user, and the rules for its name.
+        #[prost(message, tag = "2")]
+        UserRules(super::IdentityQuestion),
+        #[prost(message, tag = "3")]
+        Ban(super::BanOrder),
+        /// The id of a SQL rule.
+        #[prost(string, tag = "4")]
+        Rule(::prost::alloc::string::String),
     }
 }
 /// What has happened to a client. All times are in milliseconds since 1970.
@@ -552,7 +585,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045, 1050, 1052, 1053"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1031, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045, 1050, 1052, 1053, 1060, 1061"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -608,6 +641,10 @@ pub mod query_reply {
         ClientQueue(super::QueryQueue),
         #[prost(message, tag = "1053")]
         ClientPurge(super::QueryPurged),
+        #[prost(message, tag = "1060")]
+        ConditionalChange(super::NodeAnswer),
+        #[prost(message, tag = "1061")]
+        Outdated(super::Nothing),
     }
 }
 /// The answer has the rows of the question, in the same order.

@@ -1,8 +1,11 @@
-//! The dashboard's forms for tenants, bridges, histories and access rules.
+//! The dashboard's forms for tenants, bridges, histories, users and rules.
 
 use tests::cluster::{Cluster, wait_for_states};
 use tests::node::{Node, NodeOptions};
+use tests::users::AuthFiles;
 use tests::webhook::Recorder;
+
+use super::Logins;
 
 fn with_dashboard(options: NodeOptions) -> NodeOptions {
     options.set("http.listen", "127.0.0.1:0").set("listeners.tcp.default.allow_anonymous", "true")
@@ -55,6 +58,40 @@ async fn tenant_deletion_waits_for_absent_node_in_browser() {
 async fn access_rules_are_edited_without_being_a_writer_in_browser() {
     let options = with_dashboard(NodeOptions::single("n1")).set("auth.identities", "true");
     browse(&Node::start(options.set("authz.no_match", "allow")).await, "access_rule_form.mjs", &[]).await;
+}
+
+#[tokio::test]
+async fn saving_without_a_change_changes_nothing_in_browser() {
+    let node = Node::start(with_forms(NodeOptions::single("n1")).set("auth.identities", "true")).await;
+    let lines = [
+        "allow ip 127.0.0.0/8 subscribe-within local/#",
+        "allow all subscribe-within commands/# status/%c",
+        "allow all subscribe-exactly news/+",
+        "deny all subscribe-wildcards #",
+        "allow all subscribe-shared jobs/#",
+        "allow all receive \"a b/#\"",
+        "deny client \"pump 7\" publish ${tenant}/%u",
+        "deny attribute role=guest all #",
+    ];
+    let files = AuthFiles::new(&[], &lines.join("\n"));
+    node.ctl().run(&["groups", "set", "imported", files.rules().to_str().unwrap()]).await.ok();
+    browse(&node, "unchanged_forms.mjs", &[&tests::ports::free().to_string()]).await;
+}
+
+#[tokio::test]
+async fn stale_page_undoes_nothing_in_browser() {
+    let logins = Logins::new();
+    let options = |options| logins.enable_http(with_forms(options)).set("auth.identities", "true");
+    let cluster = Cluster::start_with(3, options).await;
+    browse(&cluster.nodes[1], "stale_pages.mjs", &[&cluster.nodes[2].http().to_string()]).await;
+}
+
+#[tokio::test]
+async fn groups_are_ordered_and_secrets_replaced_on_page_two_in_browser() {
+    let node = Node::start(with_dashboard(NodeOptions::single("n1")).set("auth.identities", "true")).await;
+    browse(&node, "user_forms.mjs", &[]).await;
+    let decision = node.ctl().run(&["authz", "explain", "pump-55", "publish", "plant/pump"]).await.ok();
+    assert_eq!(decision["allowed"], false, "{decision}");
 }
 
 #[tokio::test]

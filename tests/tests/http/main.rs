@@ -23,6 +23,7 @@ mod stored_config;
 mod tenants;
 mod tls;
 mod topic_tree;
+mod versions;
 mod watch;
 
 use std::path::PathBuf;

@@ -71,6 +71,8 @@ pub struct ThisNode {
     pub(super) dashboard: OnceLock<Arc<dyn Dashboard>>,
     pub(super) feature_counters: OnceLock<Weak<dyn FeatureCounters>>,
     pub(super) set_aside: OnceLock<Arc<super::set_aside::SetAsideStores>>,
+    /// Held from the check of a version until the change is made.
+    pub(super) conditional_changes: tokio::sync::Mutex<()>,
 }
 
 impl ThisNode {
@@ -96,6 +98,7 @@ impl ThisNode {
             dashboard: OnceLock::new(),
             feature_counters: OnceLock::new(),
             set_aside: OnceLock::new(),
+            conditional_changes: tokio::sync::Mutex::default(),
         }
     }
 
@@ -120,6 +123,10 @@ impl ThisNode {
 
     pub(super) fn config_access(&self, caller: &str, is_local: bool) -> ConfigAccess {
         ConfigAccess { control: self.stored_config(), caller: caller.to_owned(), is_local }
+    }
+
+    pub(super) fn rule_table(&self) -> Option<&Identities> {
+        self.rules.as_ref().map(|rules| rules.table())
     }
 
     fn config_reloader(&self) -> Option<Arc<dyn Reloading>> {

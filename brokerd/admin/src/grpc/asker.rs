@@ -12,8 +12,8 @@ use brokerd_engine::worker::TenantUsage;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{
-    AskPart, AskRequest, History, HistoryQuestion, QueryClientEvents, QuerySparkplug, QuerySparkplugViews,
-    QueryTenantPage, QueryTenants,
+    AskPart, AskRequest, Ban, BanOrder, History, HistoryQuestion, NodeAnswer, QueryClientEvents,
+    QueryConditionalChange, QuerySparkplug, QuerySparkplugViews, QueryTenantPage, QueryTenants,
 };
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -24,7 +24,7 @@ use super::answer::ThisNode;
 use super::fanout::{Fanout, can_answer};
 use super::nodes::Nodes;
 use super::role::Role;
-use super::{access_differences, client_events, query, sparkplug_views, tenants};
+use super::{access_differences, bans, client_events, conditional, query, sparkplug_views, tenants};
 use crate::history::Histories;
 
 /// Limit for unread pages. Until they are read, no node is asked for more.
@@ -148,6 +148,25 @@ impl Asker {
     #[doc(hidden)]
     pub async fn query(&self, node: &str, question: Question) -> Result<Answer, String> {
         query::ask_member(&self.this, node, question, query::TIMEOUT).await
+    }
+
+    /// The ban that an order would replace or lift.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ban(&self, order: &BanOrder) -> Option<Ban> {
+        bans::find(self.this.identities.as_ref()?, order)
+    }
+
+    /// Makes a change if its resource still has the given version, even if the caller stops waiting. Returns `None` if
+    /// the version is outdated.
+    ///
+    /// # Errors
+    /// If the node that makes such changes does not confirm this one.
+    #[doc(hidden)]
+    pub async fn change_conditionally(&self, change: QueryConditionalChange) -> Result<Option<NodeAnswer>, String> {
+        let this = self.this.clone();
+        let task = self.control.spawn(brokerd_base::boxed(async move { conditional::submit(&this, change).await }));
+        task.await.map_err(|_| "an internal error ended the request: see the log")?
     }
 
     /// A page of tenants, with the values of all nodes added up.

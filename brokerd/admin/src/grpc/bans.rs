@@ -91,6 +91,12 @@ pub(super) fn list(table: Option<&Identities>, list: &ListQuestion) -> NodeAnswe
     NodeAnswer { next: next.unwrap_or_default().into_bytes(), ..single_page(Rows::answer(rows)) }
 }
 
+/// The ban that an order would replace or lift.
+pub(super) fn find(table: &Identities, order: &BanOrder) -> Option<wire::Ban> {
+    let key = Banned::parse(&order.kind, &order.who).ok()?.key_of(&order.tenant).ok()?;
+    to_wire(&Banned::of_name(&key.name)?, table.get(&key)?, table.now())
+}
+
 fn to_wire(banned: &Banned, row: Row, now: u64) -> Option<wire::Ban> {
     let until = bans::until(&row).filter(|until| *until > now)?;
     Some(wire::Ban {

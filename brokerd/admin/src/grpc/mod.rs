@@ -16,6 +16,7 @@ mod client_details;
 mod client_events;
 mod client_queue;
 mod cluster_ops;
+mod conditional;
 mod convert;
 mod export;
 mod fanout;
@@ -61,6 +62,8 @@ use brokerd_base::metrics::Counters;
 use brokerd_config as config;
 use brokerd_engine::listener::Service;
 pub use cluster_ops::{Doctor, Listing, Outside, ReloadSecrets};
+#[doc(hidden)]
+pub use conditional::{etag_of_ban, etag_of_rows, etag_of_rule};
 pub use export::UnsentTails;
 pub use import::{Import, Imported, Spool};
 pub use local::{Gauge, Listener, ListenersView, Local, LocalParts, Order, ReloadAccess};

@@ -16,8 +16,8 @@ use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
 use super::{
-    access_differences, authz, client_details, client_events, client_queue, set_aside, sparkplug_views, stored_config,
-    tenants,
+    access_differences, authz, client_details, client_events, client_queue, conditional, set_aside, sparkplug_views,
+    stored_config, tenants,
 };
 use crate::history::SearchError;
 
@@ -198,6 +198,7 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
         Question::ClientPurge(id) => {
             client_queue::purge(this, id).await.map_or_else(|why| Answer::Error(why.to_string()), Answer::ClientPurge)
         }
+        Question::ConditionalChange(change) => conditional::apply(this, change).await.unwrap_or_else(Answer::Error),
         Question::TenantClients(clients) => Answer::TenantClients(tenants::describe(this, clients.clone()).await),
         Question::Inventory(_) => match this.nodes() {
             Some(nodes) => Answer::Inventory(nodes.inventory().await),

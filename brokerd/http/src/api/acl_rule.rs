@@ -1,13 +1,15 @@
 //! Converts between EMQX's rules and lines of `auth.acl_file`.
 
-use brokerd_access::auth::{PLACEHOLDERS, quoted_word, rule_words};
+use std::collections::HashMap;
+
+use brokerd_access::auth::{PLACEHOLDERS, check_rules, quoted_word, rule_words};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::answer::ApiError;
 use crate::call::excerpt;
 
-#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
     topic: String,
@@ -28,8 +30,32 @@ fn map_placeholders(topic: &str, way: fn((&'static str, &'static str)) -> (&'sta
     topic.split('/').map(|level| other(level).unwrap_or(level)).collect::<Vec<_>>().join("/")
 }
 
+/// The lines for these rules. Rules that a `stored` line has, in the same order, keep that line as it was written.
+pub(super) fn to_lines<'a>(rules: &[Rule], stored: impl Iterator<Item = &'a String>) -> Result<Vec<String>, ApiError> {
+    let stored: Vec<_> = stored.map(|line| (line, Rule::from_line(line))).collect();
+    if rules.iter().eq(stored.iter().flat_map(|(_, rules)| rules)) {
+        return Ok(stored.into_iter().map(|(line, _)| line.clone()).collect());
+    }
+    let by_first_rule: HashMap<_, _> = stored.iter().filter_map(|it| Some((it.1.first()?, it))).collect();
+    let (mut lines, mut rest) = (Vec::new(), rules);
+    while let Some(first) = rest.first() {
+        let (line, count) = match by_first_rule.get(first).filter(|(_, rules)| rest.starts_with(rules)) {
+            Some((line, rules)) => ((*line).clone(), rules.len()),
+            None => (first.to_line()?, 1),
+        };
+        lines.push(line);
+        rest = &rest[count..];
+    }
+    check_rules(&lines).map_err(|why| ApiError::bad_request(format!("nothing was done: {why}")))?;
+    Ok(lines)
+}
+
+fn is_keyword(word: &str) -> bool {
+    !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-')
+}
+
 impl Rule {
-    pub(super) fn to_line(&self) -> Result<String, ApiError> {
+    fn to_line(&self) -> Result<String, ApiError> {
         let Self { topic, permission, action, only, qos, retain } = self;
         let wrong = |why: &str| {
             Err(ApiError::bad_request(format!("nothing was done: the rule for `{}`: {why}", excerpt(topic))))
@@ -37,16 +63,16 @@ impl Rule {
         if !matches!(permission.as_str(), "allow" | "deny") {
             return wrong("`permission` must be `allow` or `deny`");
         }
-        if !matches!(action.as_str(), "publish" | "subscribe" | "all" | "subscribe-exactly" | "subscribe-within") {
+        // The parser of the line knows all actions.
+        if !is_keyword(action) {
             return wrong("`action` must be `publish`, `subscribe` or `all`");
         }
         if topic.starts_with("eq ") || topic.split('/').any(|level| matches!(level, "%c" | "%u")) {
             return wrong("`eq` is not supported; write `${clientid}` and `${username}` for `%c` and `%u`");
         }
-        let is_kind = |kind: &str| kind != "all" && kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
         let who = match only.as_deref().map(|only| only.split_once(' ')) {
             None => "all".to_owned(),
-            Some(Some((kind, value))) if !kind.is_empty() && is_kind(kind) => format!("{kind} {}", quoted_word(value)),
+            Some(Some((kind, value))) if kind != "all" && is_keyword(kind) => format!("{kind} {}", quoted_word(value)),
             Some(_) => return wrong("`only` must be a kind of client and a value, as in `ip 10.0.0.0/8`"),
         };
         let is_any = [Value::Null, json!([0, 1, 2])].contains(qos) && [Value::Null, json!("all")].contains(retain);

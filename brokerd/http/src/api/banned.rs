@@ -1,19 +1,21 @@
 //! Bans in EMQX's format: the rows of `brokerctl banned`, which apply to every node. Bans of a single tenant exist only
 //! here, and are listed only on request. Scripts would take them for general bans.
 
+use brokerd_admin::grpc::etag_of_ban;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
+use proto::admin::query_conditional_change::Resource;
 use proto::admin::{Ban, BanOrder, Bans, IdentityChanged, ListQuestion};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::precondition::{self, Precondition, Tagged, wants_etags};
 use super::time::{Timestamp, parse};
 use super::users::single_changed_identity;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
-use crate::list::JsonRows;
-use crate::listings::PageRequest;
+use crate::listings::{PageRequest, StringArena};
 use crate::node::Node;
 
 mod filter;
@@ -95,28 +97,38 @@ async fn fetch_bans(node: &Node) -> Result<Vec<Bans>, ApiError> {
 }
 
 /// The general bans, or those of a tenant, or all.
-fn rows<'a>(bans: &'a Bans, tenant: &'a str) -> impl Iterator<Item = Row<'a>> {
-    let general = bans.rows.iter().filter(move |_| matches!(tenant, "" | ANY_TENANT)).map(|ban| row(ban, ""));
+fn select<'a>(bans: &'a Bans, tenant: &'a str) -> impl Iterator<Item = (&'a Ban, &'a str)> {
+    let general = bans.rows.iter().filter(move |_| matches!(tenant, "" | ANY_TENANT)).map(|ban| (ban, ""));
     let of_tenants = bans.of_tenants.iter().filter(move |it| tenant == ANY_TENANT || it.tenant == tenant);
-    general.chain(of_tenants.filter_map(|it| Some(row(it.ban.as_ref()?, &it.tenant))))
+    general.chain(of_tenants.filter_map(|it| Some((it.ban.as_ref()?, it.tenant.as_str()))))
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let (asked, tenant, filter) =
         (PageRequest::parse("bans", call)?, call.param("tenant")?.unwrap_or_default(), Filter::parse(call)?);
-    let mut gathering = JsonRows::default();
-    if !node.has_identities {
-        return Ok(node.listings.new_page(&asked, gathering));
-    }
-    if let Some(page) = node.listings.cached_page(&asked) {
-        return Ok(page);
-    }
-    for bans in fetch_bans(node).await? {
-        for row in rows(&bans, tenant).filter(|row| filter.is_none_or(|filter| filter.matches(row))) {
-            gathering.push(row)?;
+    let has_etags = wants_etags(call)?;
+    let mut page = match node.listings.resume(&asked) {
+        Some(page) => page,
+        None => {
+            let bans = if node.has_identities { fetch_bans(node).await? } else { Vec::new() };
+            let mut keys = StringArena::default();
+            for (ban, tenant) in bans.iter().flat_map(|bans| select(bans, tenant)) {
+                if filter.is_none_or(|filter| filter.matches(&row(ban, tenant))) {
+                    keys.push(&format!("{tenant}\0{}\0{}", ban.kind, ban.who));
+                }
+            }
+            node.listings.start(&asked, keys)
+        }
+    };
+    while let Some(key) = page.next_key() {
+        let mut parts = key.splitn(3, '\0').map(str::to_owned);
+        let [tenant, kind, who] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        let order = BanOrder { tenant, kind, who, ..BanOrder::default() };
+        if let Some(ban) = node.asker.ban(&order) {
+            page.push(Tagged { row: row(&ban, &order.tenant), etag: has_etags.then(|| etag_of_ban(&ban)) })?;
         }
     }
-    Ok(node.listings.new_page(&asked, gathering))
+    Ok(page.finish())
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -124,7 +136,7 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let until = parse_until(until)?;
     // Skip the confirmation that `brokerctl banned` requires for the caller's own address.
     let order = BanOrder { kind, who, reason, tenant, until, is_sure: true, ..BanOrder::default() };
-    let changed = execute(node, order.clone()).await?;
+    let changed = execute(node, Precondition::parse(call, Resource::Ban(order.clone()))?, order.clone()).await?;
     if !changed.why.is_empty() {
         return Err(ApiError::bad_request(changed.why));
     }
@@ -138,7 +150,7 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
     let [kind, who] = &*call.parts else { return Err(ApiError::bad_request("a ban needs a kind and a name")) };
     let (kind, who, tenant) = (kind.clone(), who.clone(), call.param("tenant")?.unwrap_or_default().to_owned());
     let order = BanOrder { kind, who: who.clone(), tenant, is_lifted: true, ..BanOrder::default() };
-    let changed = execute(node, order).await?;
+    let changed = execute(node, Precondition::parse(call, Resource::Ban(order.clone()))?, order).await?;
     match (&*changed.why, changed.is_unknown) {
         ("", _) => Ok(answer::no_content()),
         (why, true) => Err(ApiError::not_found("NOT_FOUND", format!("`{}` {why}", excerpt(&who)))),
@@ -150,9 +162,12 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let tenant = call.param("tenant")?.unwrap_or_default();
     let bans = if node.has_identities { fetch_bans(node).await? } else { Vec::new() };
-    for Row { kind, who, tenant, .. } in bans.iter().flat_map(|bans| rows(bans, tenant)) {
+    for Row { kind, who, tenant, .. } in
+        bans.iter().flat_map(|bans| select(bans, tenant)).map(|(ban, tenant)| row(ban, tenant))
+    {
         let (kind, who, tenant) = (kind.to_owned(), who.to_owned(), tenant.to_owned());
-        let changed = execute(node, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
+        let changed =
+            execute(node, None, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;
         if !changed.why.is_empty() && !changed.is_unknown {
             return Err(ApiError::bad_request(changed.why));
         }
@@ -160,8 +175,11 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
     Ok(answer::no_content())
 }
 
-/// Sends the command to this node only, which informs the others.
-async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiError> {
+async fn execute(
+    node: &Node,
+    precondition: Option<Precondition>,
+    order: BanOrder,
+) -> Result<IdentityChanged, ApiError> {
     if !node.has_identities {
         return Err(ApiError::bad_request("nothing was done: bans need `auth.identities = true` on every node"));
     }
@@ -170,7 +188,7 @@ async fn execute(node: &Node, order: BanOrder) -> Result<IdentityChanged, ApiErr
     let wrong = |refusal: ApiError| {
         if refusal.code == "INTERNAL_ERROR" { ApiError::bad_request(refusal.message) } else { refusal }
     };
-    single_changed_identity(node.command_here(question(order)).await.map_err(wrong)?)
+    single_changed_identity(precondition::send(node, precondition, question(order)).await.map_err(wrong)?)
 }
 
 #[cfg(test)]

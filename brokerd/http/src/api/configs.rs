@@ -1,7 +1,6 @@
 //! The stored configuration, unit by unit, and what the endpoints of bridges, histories and tenants share with it.
 
 use hyper::StatusCode;
-use hyper::header::{ETAG, HeaderValue, IF_MATCH};
 use proto::admin::query_config_changed::Refusal;
 use proto::admin::query_edit::Action;
 use proto::admin::query_reply::Answer as Reply;
@@ -12,6 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use super::precondition::{if_match, with_etag};
 use super::stubs::unsupported;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
@@ -117,17 +117,11 @@ pub(super) async fn find(node: &Node, call: &Call, unit: &str, with_versions: bo
     found.ok_or_else(|| ApiError::not_found("NOT_FOUND", why()))
 }
 
-pub(super) fn with_etag(mut answer: Answer, unit: &QueryUnit) -> Answer {
-    answer.headers_mut().extend(HeaderValue::from_str(&format!("\"{}\"", unit.etag)).map(|value| (ETAG, value)));
-    answer
-}
-
 /// Adds the version of the header `If-Match` to an edit.
 pub(super) fn conditional(call: &Call, mut edit: QueryEdit) -> Result<QueryEdit, ApiError> {
-    let Some(header) = call.headers.get(IF_MATCH).filter(|header| *header != "*") else { return Ok(edit) };
-    let etag =
-        header.to_str().ok().map(|text| text.trim_start_matches("W/").trim_matches('"')).filter(|it| !it.is_empty());
-    edit.etag = etag.ok_or_else(|| ApiError::bad_request("the header `If-Match` has no ETag"))?.to_owned();
+    if let Some(etag) = if_match(call)? {
+        etag.clone_into(&mut edit.etag);
+    }
     Ok(edit)
 }
 
@@ -198,7 +192,7 @@ pub(super) async fn put_many(node: &Node, call: &Call) -> Result<Answer, ApiErro
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let unit = find(node, call, call.path_arg(), false).await?;
-    Ok(with_etag(answer::ok(&unit.to_json()), &unit))
+    Ok(with_etag(answer::ok(&unit.to_json()), &unit.etag))
 }
 
 pub(super) async fn put(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -1,14 +1,16 @@
 //! The secrets, passwords and certificates of a user. EMQX has one password per user, and no such endpoints.
 
+use brokerd_admin::grpc::etag_of_rows;
 use hyper::StatusCode;
-use proto::admin::IdentityCredential;
 use proto::admin::identity_order::What;
+use proto::admin::{IdentityCredential, IdentityOrder};
 use serde::Serialize;
 use serde_json::json;
 
 use super::authenticator::check_path_id;
+use super::precondition::with_etag;
 use super::time::{Timestamp, nonzero};
-use super::users::{check_result, execute, find, name, tenant};
+use super::users::{check_result, execute_if, find, find_to_change, name, tenant};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
 use crate::node::Node;
@@ -45,7 +47,7 @@ fn credential(row: &IdentityCredential) -> Credential<'_> {
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let user = find(node, tenant(call)?, name(call)).await?;
-    Ok(answer::ok(&user.credentials.iter().map(credential).collect::<Vec<_>>()))
+    Ok(with_etag(answer::ok(&user.credentials.iter().map(credential).collect::<Vec<_>>()), &etag_of_rows([&user])))
 }
 
 /// Creates a secret that replaces the others after its first use.
@@ -54,8 +56,8 @@ pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError>
     if !call.body.is_empty() {
         return Err(ApiError::bad_request("nothing was done: this path takes no body, and generates the secret"));
     }
-    let user = find(node, tenant(call)?, name(call)).await?;
-    let changed = execute(node, &user.tenant, What::Rotate, &user.name, |order| {
+    let (user, precondition) = find_to_change(node, call).await?;
+    let changed = execute_if(node, precondition, &user.tenant, What::Rotate, &user.name, |order| {
         (order.keep_old_ms, order.label) = (KEEP_OLD_MS, LABEL.to_owned());
     });
     let changed = changed.await?;
@@ -67,14 +69,14 @@ pub(super) async fn rotate(node: &Node, call: &Call) -> Result<Answer, ApiError>
 
 pub(super) async fn revoke(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
-    let user = find(node, tenant(call)?, name(call)).await?;
+    let (user, precondition) = find_to_change(node, call).await?;
     let id = call.parts.get(2).map_or("", String::as_str);
     let is_there = |one: &IdentityCredential| one.id == id && one.state != "revoked";
     if !user.credentials.iter().any(is_there) {
         let why = format!("`{}` has no active credential `{}`", excerpt(&user.name), excerpt(id));
         return Err(ApiError::not_found("NOT_FOUND", why));
     }
-    let changed =
-        execute(node, &user.tenant, What::Revoke, &user.name, |order| id.clone_into(&mut order.credential)).await?;
+    let fill = |order: &mut IdentityOrder| id.clone_into(&mut order.credential);
+    let changed = execute_if(node, precondition, &user.tenant, What::Revoke, &user.name, fill).await?;
     check_result(changed).map(|()| answer::no_content())
 }

@@ -27,6 +27,7 @@ mod monitor;
 mod nodes;
 mod openapi;
 mod permissions;
+mod precondition;
 mod prometheus;
 mod publish;
 mod retained;

@@ -1,9 +1,8 @@
 //! Access rules in the format of EMQX's built-in database: those of users, of client ids, and for everybody. Rules of
 //! groups, which EMQX lacks, have the same format. Does not cover rules in files.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use brokerd_access::auth::check_rules;
 use hyper::StatusCode;
 use proto::admin::IdentityQuestion;
 use serde::Deserialize;
@@ -11,20 +10,19 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::acl_owner::{EVERYBODY, Owner, OwnerKind, Rules, USER_NAME};
-use super::acl_rule::Rule;
 use super::authenticator::yes;
+use super::precondition::{Tagged, wants_etags, with_etag};
 use super::stubs::unsupported;
 use super::users::{of_tenant, query_users, tenant};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
-use crate::list::JsonRows;
-use crate::listings::PageRequest;
+use crate::listings::{PageRequest, StringArena};
 use crate::node::Node;
 
 const SOURCE: &str = "built_in_database";
 
 pub(super) const FILTERS: &[&str] =
-    &["page", "limit", "_page", "_limit", "like_username", "like_clientid", "like_group", "tenant"];
+    &["page", "limit", "_page", "_limit", "like_username", "like_clientid", "like_group", "tenant", "etags"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -86,47 +84,48 @@ fn owner_kind(node: &Node, call: &Call) -> Result<OwnerKind, ApiError> {
     Ok(whose)
 }
 
-fn to_acl_lines(rules: &[Rule]) -> Result<Vec<String>, ApiError> {
-    let lines = rules.iter().map(Rule::to_line).collect::<Result<Vec<_>, _>>()?;
-    check_rules(&lines).map_err(|why| ApiError::bad_request(format!("nothing was done: {why}")))?;
-    Ok(lines)
-}
-
-/// The user, group or client id in the path. Fails if it has no rules.
+/// The user, group or client id in the path.
 async fn find_owner(node: &Node, call: &Call) -> Result<Owner, ApiError> {
     let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
-    let owner = Owner::find(node, whose, tenant(call)?, name).await?;
-    if !owner.is_listed() {
-        return Err(ApiError::not_found("NOT_FOUND", format!("`{}` has no rules of its own", excerpt(name))));
-    }
-    Ok(owner)
+    Owner::find(node, whose, tenant(call)?, name).await
 }
 
-/// The rules of all owners of a kind whose name contains `like`.
-async fn rows(
-    node: &Node,
-    tenant: &str,
-    kind: &str,
-    whose: OwnerKind,
-    like: &str,
-) -> Result<BTreeMap<String, Vec<String>>, ApiError> {
-    let (mut found, mut after) = (BTreeMap::new(), String::new());
-    loop {
-        let (rows, next) =
-            query_users(node, IdentityQuestion { kind: kind.into(), after, ..of_tenant(tenant) }).await?;
-        let wanted = rows.into_iter().filter(|row| whose.includes(row) && row.name.contains(like));
-        found.extend(wanted.map(|row| (row.name, row.about.unwrap_or_default().rules)));
-        if next.is_empty() {
-            return Ok(found);
-        }
-        after = next;
+fn require_listed(owner: &Owner) -> Result<(), ApiError> {
+    if owner.is_listed() {
+        return Ok(());
     }
+    Err(ApiError::not_found("NOT_FOUND", format!("`{}` has no rules of its own", excerpt(&owner.name))))
+}
+
+fn answer_with_rules(owner: &Owner) -> Answer {
+    with_etag(answer::ok(&owner.to_rules()), &owner.etag())
+}
+
+/// The sorted names of the owners of a kind that contain `like`.
+async fn owner_names(node: &Node, tenant: &str, whose: OwnerKind, like: &str) -> Result<StringArena, ApiError> {
+    let mut found = BTreeSet::new();
+    for kind in std::iter::once(whose.kind()).chain((whose == OwnerKind::Users).then_some(USER_NAME)) {
+        let mut after = String::new();
+        loop {
+            let (rows, next) =
+                query_users(node, IdentityQuestion { kind: kind.into(), after, ..of_tenant(tenant) }).await?;
+            let wanted = rows.into_iter().filter(|row| whose.includes(row) && row.name.contains(like));
+            found.extend(wanted.map(|row| row.name));
+            if next.is_empty() {
+                break;
+            }
+            after = next;
+        }
+    }
+    let mut names = StringArena::default();
+    found.iter().for_each(|name| names.push(name));
+    Ok(names)
 }
 
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let whose = owner_kind(node, call)?;
     if whose == OwnerKind::Everybody {
-        return Ok(answer::ok(&Owner::find(node, whose, "", EVERYBODY).await?.to_rules()));
+        return Ok(answer_with_rules(&Owner::find(node, whose, "", EVERYBODY).await?));
     }
     let like = match whose {
         OwnerKind::Clients => "like_clientid",
@@ -139,65 +138,71 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
         }
     }
     let like = call.param(like)?.unwrap_or_default();
-    let (asked, mut gathering) = (PageRequest::parse("rules", call)?, JsonRows::default());
-    if let Some(page) = node.listings.cached_page(&asked) {
-        return Ok(page);
-    }
-    let mut found = rows(node, tenant(call)?, whose.kind(), whose, like).await?;
-    if whose == OwnerKind::Users {
-        for (name, mut rules) in rows(node, tenant(call)?, USER_NAME, whose, like).await? {
-            rules.extend(found.remove(&name).unwrap_or_default());
-            found.insert(name, rules);
+    let (asked, tenant, has_etags) = (PageRequest::parse("rules", call)?, tenant(call)?, wants_etags(call)?);
+    let mut page = match node.listings.resume(&asked) {
+        Some(page) => page,
+        None => node.listings.start(&asked, owner_names(node, tenant, whose, like).await?),
+    };
+    while let Some(name) = page.next_key() {
+        let owner = Owner::read(node, whose, tenant, &name).await?;
+        if owner.is_listed() {
+            page.push(Tagged { row: owner.to_rules(), etag: has_etags.then(|| owner.etag()) })?;
         }
     }
-    for (name, rules) in &found {
-        gathering.push(whose.to_rules(name, rules))?;
-    }
-    Ok(node.listings.new_page(&asked, gathering))
+    Ok(page.finish())
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    Ok(answer::ok(&find_owner(node, call).await?.to_rules()))
+    let owner = find_owner(node, call).await?;
+    require_listed(&owner)?;
+    Ok(answer_with_rules(&owner))
 }
 
 /// Checks all rules before it stores any. Rules for everybody are replaced.
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let whose = owner_kind(node, call)?;
-    let mut wanted: Vec<(Owner, Vec<String>)> = Vec::new();
     if whose == OwnerKind::Everybody {
         let given: Rules = call.json()?;
         whose.owner_name(&given)?;
-        wanted.push((Owner::find(node, whose, "", EVERYBODY).await?, to_acl_lines(&given.rules)?));
-    } else {
-        for given in call.json::<Vec<Rules>>()? {
-            let (name, lines) = (whose.owner_name(&given)?.unwrap_or_default(), to_acl_lines(&given.rules)?);
-            let owner = Owner::find(node, whose, tenant(call)?, &name).await?;
-            if owner.has_rules() || wanted.iter().any(|(other, _)| other.name == name) {
-                let why = format!("nothing was done: `{}` already has rules: replace them with PUT", excerpt(&name));
-                return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", why));
-            }
-            wanted.push((owner, lines));
+        return replace(node, call, Owner::find(node, whose, "", EVERYBODY).await?, &given).await;
+    }
+    let mut wanted: Vec<(Owner, Vec<String>)> = Vec::new();
+    for given in call.json::<Vec<Rules>>()? {
+        let name = whose.owner_name(&given)?.unwrap_or_default();
+        let owner = Owner::find(node, whose, tenant(call)?, &name).await?;
+        let lines = owner.to_lines(&given.rules)?;
+        if owner.has_rules() || wanted.iter().any(|(other, _)| other.name == name) {
+            let why = format!("nothing was done: `{}` already has rules: replace them with PUT", excerpt(&name));
+            return Err(ApiError::new(StatusCode::CONFLICT, "ALREADY_EXISTS", why));
         }
+        wanted.push((owner, lines));
     }
     for (owner, lines) in wanted {
-        owner.set_rules(node, lines).await?;
+        owner.set_rules(node, None, lines).await?;
     }
     Ok(answer::no_content())
 }
 
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    let (whose, name) = (owner_kind(node, call)?, call.parts.get(2).map_or("", String::as_str));
+    let owner = find_owner(node, call).await?;
     let given: Rules = call.json()?;
-    if whose.owner_name(&given)?.is_some_and(|given| !given.is_empty() && given != name) {
+    if owner.kind.owner_name(&given)?.is_some_and(|given| !given.is_empty() && given != owner.name) {
         return Err(ApiError::bad_request("nothing was done: the names in the body and in the path differ"));
     }
-    let lines = to_acl_lines(&given.rules)?;
-    Owner::find(node, whose, tenant(call)?, name).await?.set_rules(node, lines).await?;
+    replace(node, call, owner, &given).await
+}
+
+async fn replace(node: &Node, call: &Call, owner: Owner, given: &Rules) -> Result<Answer, ApiError> {
+    let (precondition, lines) = (owner.precondition(call)?, owner.to_lines(&given.rules)?);
+    owner.set_rules(node, precondition, lines).await?;
     Ok(answer::no_content())
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    find_owner(node, call).await?.remove(node).await?;
+    let owner = find_owner(node, call).await?;
+    let precondition = owner.precondition(call)?;
+    require_listed(&owner)?;
+    owner.remove(node, precondition).await?;
     Ok(answer::no_content())
 }
 
@@ -205,6 +210,5 @@ pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiEr
     if owner_kind(node, call)? != OwnerKind::Everybody {
         return Err(ApiError::not_found("NOT_FOUND", "name the client or user whose rules are to be deleted"));
     }
-    Owner::find(node, OwnerKind::Everybody, "", EVERYBODY).await?.set_rules(node, Vec::new()).await?;
-    Ok(answer::no_content())
+    replace(node, call, Owner::find(node, OwnerKind::Everybody, "", EVERYBODY).await?, &Rules::default()).await
 }

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use brokerd_admin::grpc::etag_of_rule;
 use hyper::StatusCode;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
+use proto::admin::query_conditional_change::Resource;
 use proto::admin::rule_order::What;
 use proto::admin::{ListQuestion, RuleOrder};
 use proto::rules::ClusterRule;
 use serde_json::{Map, Value, json};
 
+use super::precondition::{self, Precondition, with_etag};
 use super::time::Timestamp;
 use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::{Call, excerpt};
@@ -59,7 +62,8 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 }
 
 pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    Ok(answer::ok(&row(&find(node, call.path_arg()).await?)))
+    let rule = find(node, call.path_arg()).await?;
+    Ok(with_etag(answer::ok(&row(&rule)), &etag_of_rule(&rule.state)))
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -71,28 +75,31 @@ pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
             return Err(ApiError::bad_request(format!("id: `{}` is no text: quote it", excerpt(&other.to_string()))));
         }
     };
-    change_rule(node, What::Add, &id, given, StatusCode::CREATED).await
+    change_rule(node, None, What::Add, &id, given, StatusCode::CREATED).await
 }
 
 pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change_rule(node, What::Update, call.path_arg(), call.json()?, StatusCode::OK).await
+    change_rule(node, precondition(call)?, What::Update, call.path_arg(), call.json()?, StatusCode::OK).await
 }
 
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
-    change_rule(node, What::Delete, call.path_arg(), Map::new(), StatusCode::NO_CONTENT).await
+    change_rule(node, precondition(call)?, What::Delete, call.path_arg(), Map::new(), StatusCode::NO_CONTENT).await
 }
 
-/// Sends the command to this node only, which informs the others.
+fn precondition(call: &Call) -> Result<Option<Precondition>, ApiError> {
+    Precondition::parse(call, Resource::Rule(call.path_arg().to_owned()))
+}
+
 async fn change_rule(
     node: &Node,
+    precondition: Option<Precondition>,
     what: What,
     id: &str,
     given: Map<String, Value>,
     status: StatusCode,
 ) -> Result<Answer, ApiError> {
     let order = RuleOrder { what: what.into(), id: id.to_owned(), definition: Value::Object(given).to_string() };
-    let said = node.command(Question::Rule(order), node.local_target())?.all().await?.pop();
-    let Some((name, Reply::RuleChanged(changed))) = said else {
+    let Some(Reply::RuleChanged(changed)) = precondition::send(node, precondition, Question::Rule(order)).await? else {
         return Err(ApiError::unsupported_answer());
     };
     if !changed.why.is_empty() {
@@ -109,9 +116,10 @@ async fn change_rule(
         // Only the other nodes know whether they have the rule's bridges. The change holds even if they do not answer.
         let mut rules = fetch_rules(node, Some(id)).await.unwrap_or_default();
         if rules.is_empty() {
-            ClusterRule::gather(&mut rules, &name, changed.rule.into_iter().collect());
+            ClusterRule::gather(&mut rules, node.asker.name(), changed.rule.into_iter().collect());
         }
-        answer = answer::json(status, &row(rules.get(id).ok_or_else(|| rule_not_found(id))?));
+        let rule = rules.get(id).ok_or_else(|| rule_not_found(id))?;
+        answer = with_etag(answer::json(status, &row(rule)), &etag_of_rule(&rule.state));
     }
     answer.extensions_mut().insert(ChangedNames(vec![id.to_owned()]));
     Ok(answer)

@@ -6,6 +6,7 @@ use proto::admin::query_request::Question;
 use serde_json::{Map, Value, json};
 
 use super::configs;
+use super::precondition::with_etag;
 use crate::answer::{self, Answer, ApiError};
 use crate::call::Call;
 use crate::node::Node;
@@ -43,7 +44,7 @@ pub(super) async fn get<const IS_BRIDGE: bool>(node: &Node, call: &Call) -> Resu
     let stored = configs::find(node, call, &unit(IS_BRIDGE, call.path_arg()), false).await?;
     let mut keys = stored.value().as_object().cloned().unwrap_or_default();
     keys.insert("name".to_owned(), stored.name.split_once('.').map(|(_, name)| name).into());
-    Ok(configs::with_etag(answer::ok(&keys), &stored))
+    Ok(with_etag(answer::ok(&keys), &stored.etag))
 }
 
 pub(super) async fn add<const IS_BRIDGE: bool>(node: &Node, call: &Call) -> Result<Answer, ApiError> {

@@ -5,24 +5,26 @@ use std::collections::BTreeSet;
 
 use argon2::PasswordHasher;
 use argon2::password_hash::phc::PasswordHash;
-use brokerd_admin::grpc::check_user_name;
+use brokerd_admin::grpc::{check_user_name, etag_of_rows};
 use brokerd_base::time::wall_millis;
 use hyper::StatusCode;
 use proto::admin::identity_order::What;
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
+use proto::admin::query_conditional_change::Resource;
 use proto::admin::{Identity, IdentityAbout, IdentityChanged, IdentityOrder, IdentityQuestion};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::authenticator::check_path_id;
+use super::precondition::{self, Precondition, Tagged, wants_etags, with_etag};
 use crate::answer::{self, Answer, ApiError};
 use crate::call::{Call, excerpt};
-use crate::list::JsonRows;
-use crate::listings::PageRequest;
+use crate::listings::{PageRequest, StringArena};
 use crate::node::Node;
 
-pub(super) const FILTERS: &[&str] = &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser", "tenant"];
+pub(super) const FILTERS: &[&str] =
+    &["page", "limit", "_page", "_limit", "like_user_id", "is_superuser", "tenant", "etags"];
 /// Limit for an MQTT password, in bytes.
 const MAX_PASSWORD_LEN: usize = 65_535;
 /// One at a time: a hash takes 19 MiB and about 25 ms.
@@ -91,18 +93,27 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let (tenant, like) = (tenant(call)?, call.param("like_user_id")?.unwrap_or_default());
     let (wanted, superusers) = (call.flag("is_superuser")?, superusers(node, tenant).await);
-    let is_wanted = |row: &Identity| wanted.is_none_or(|wanted| wanted == superusers.contains(&row.name));
-    let (asked, mut gathering, mut after) = (PageRequest::parse("users", call)?, JsonRows::default(), String::new());
-    if let Some(page) = node.listings.cached_page(&asked) {
-        return Ok(page);
+    let is_wanted = |name: &str| name.contains(like) && wanted.is_none_or(|wanted| wanted == superusers.contains(name));
+    let (asked, has_etags) = (PageRequest::parse("users", call)?, wants_etags(call)?);
+    let mut page = match node.listings.resume(&asked) {
+        Some(page) => page,
+        None => node.listings.start(&asked, user_names(node, tenant, is_wanted).await?),
+    };
+    while let Some(name) = page.next_key() {
+        if let Some(row) = read(node, tenant, &name).await? {
+            page.push(Tagged { row: user(&row, &superusers), etag: has_etags.then(|| etag_of_rows([&row])) })?;
+        }
     }
+    Ok(page.finish())
+}
+
+async fn user_names(node: &Node, tenant: &str, is_wanted: impl Fn(&str) -> bool) -> Result<StringArena, ApiError> {
+    let (mut names, mut after) = (StringArena::default(), String::new());
     loop {
         let (rows, next) = query_users(node, IdentityQuestion { after, ..of_tenant(tenant) }).await?;
-        for row in rows.iter().filter(|row| is_wanted(row) && row.name.contains(like)) {
-            gathering.push(user(row, &superusers))?;
-        }
+        rows.iter().filter(|row| is_wanted(&row.name)).for_each(|row| names.push(&row.name));
         if next.is_empty() {
-            return Ok(node.listings.new_page(&asked, gathering));
+            return Ok(names);
         }
         after = next;
     }
@@ -112,7 +123,7 @@ pub(super) async fn get(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     let tenant = tenant(call)?;
     let found = find(node, tenant, name(call)).await?;
-    Ok(answer::ok(&user(&found, &superusers(node, tenant).await)))
+    Ok(with_etag(answer::ok(&user(&found, &superusers(node, tenant).await)), &etag_of_rows([&found])))
 }
 
 pub(super) async fn add(node: &Node, call: &Call) -> Result<Answer, ApiError> {
@@ -148,7 +159,7 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     check_path_id(node, call)?;
     let UserRequest { password, is_superuser, enable, groups, rules, unrestricted, .. } = call.json()?;
     let tenant = tenant(call)?;
-    let former = find(node, tenant, name(call)).await?;
+    let (former, mut precondition) = find_to_change(node, call).await?;
     let superusers = superusers(node, tenant).await;
     let shown = user(&former, &superusers);
     check_superuser(is_superuser, shown.is_superuser)?;
@@ -160,19 +171,20 @@ pub(super) async fn update(node: &Node, call: &Call) -> Result<Answer, ApiError>
     }
     // This refuses a wrong request before anything has changed.
     let hash = hash_password(password).await?;
-    if let Some(groups) = groups {
+    if let Some(groups) = groups.filter(|groups| groups != shown.groups) {
         let about = IdentityAbout { groups, ..former.about.clone().unwrap_or_default() };
         let edit = |order: &mut IdentityOrder| (order.about, order.seen) = (Some(about), former.edited.clone());
-        check_result(execute(node, tenant, What::Edit, &former.name, edit).await?)?;
+        check_result(execute_if(node, precondition.take(), tenant, What::Edit, &former.name, edit).await?)?;
     }
     if let Some(enable) = enable.filter(|enable| *enable == former.is_disabled) {
         let what = if enable { What::Enable } else { What::Disable };
-        check_result(execute(node, tenant, what, &former.name, |_| {}).await?)?;
+        check_result(execute_if(node, precondition.take(), tenant, what, &former.name, |_| {}).await?)?;
     }
     if !hash.is_empty() {
-        set_password(node, &former, hash).await?;
+        set_password(node, precondition, &former, hash).await?;
     }
-    Ok(answer::ok(&user(&find(node, tenant, &former.name).await?, &superusers)))
+    let changed = find(node, tenant, &former.name).await?;
+    Ok(with_etag(answer::ok(&user(&changed, &superusers)), &etag_of_rows([&changed])))
 }
 
 pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
@@ -180,9 +192,14 @@ pub(super) fn check_result(changed: IdentityChanged) -> Result<(), ApiError> {
 }
 
 /// Adds the new password before it revokes the old ones, so that the user is never locked out.
-async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), ApiError> {
+async fn set_password(
+    node: &Node,
+    precondition: Option<Precondition>,
+    to: &Identity,
+    hash: String,
+) -> Result<(), ApiError> {
     let end_old = |order: &mut IdentityOrder| (order.hash, order.old_until) = (hash, wall_millis());
-    check_result(execute(node, &to.tenant, What::Rotate, &to.name, end_old).await?)?;
+    check_result(execute_if(node, precondition, &to.tenant, What::Rotate, &to.name, end_old).await?)?;
     for old in to.credentials.iter().filter(|old| old.state != "revoked") {
         execute(node, &to.tenant, What::Revoke, &to.name, |order| order.credential.clone_from(&old.id)).await?;
     }
@@ -192,7 +209,8 @@ async fn set_password(node: &Node, to: &Identity, hash: String) -> Result<(), Ap
 pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     check_path_id(node, call)?;
     check_user_name(name(call)).map_err(|_| user_not_found(name(call)))?;
-    let changed = execute(node, tenant(call)?, What::Delete, name(call), |_| {}).await?;
+    let (user, precondition) = find_to_change(node, call).await?;
+    let changed = execute_if(node, precondition, &user.tenant, What::Delete, &user.name, |_| {}).await?;
     if changed.why.is_empty() { Ok(answer::no_content()) } else { Err(user_not_found(name(call))) }
 }
 
@@ -214,10 +232,22 @@ fn user_not_found(name: &str) -> ApiError {
     ApiError::not_found("NOT_FOUND", format!("there is no user `{}`", excerpt(name)))
 }
 
-pub(super) async fn find(node: &Node, tenant: &str, name: &str) -> Result<Identity, ApiError> {
+async fn read(node: &Node, tenant: &str, name: &str) -> Result<Option<Identity>, ApiError> {
     let question = IdentityQuestion { name: name.to_owned(), ..of_tenant(tenant) };
-    let found = query_users(node, question).await?.0.pop();
-    found.filter(|found| !name.is_empty() && found.name == name).ok_or_else(|| user_not_found(name))
+    Ok(query_users(node, question).await?.0.pop().filter(|found| !name.is_empty() && found.name == name))
+}
+
+pub(super) async fn find(node: &Node, tenant: &str, name: &str) -> Result<Identity, ApiError> {
+    read(node, tenant, name).await?.ok_or_else(|| user_not_found(name))
+}
+
+/// The user in the path, unless it has changed since the version in `If-Match`.
+pub(super) async fn find_to_change(node: &Node, call: &Call) -> Result<(Identity, Option<Precondition>), ApiError> {
+    let (tenant, name) = (tenant(call)?, name(call));
+    let found = read(node, tenant, name).await?;
+    let resource = Resource::Row(IdentityQuestion { name: name.to_owned(), ..of_tenant(tenant) });
+    let precondition = Precondition::parse_and_check(call, resource, &etag_of_rows(&found))?;
+    Ok((found.ok_or_else(|| user_not_found(name))?, precondition))
 }
 
 pub(super) async fn query_users(node: &Node, question: IdentityQuestion) -> Result<(Vec<Identity>, String), ApiError> {
@@ -235,6 +265,17 @@ pub(super) async fn execute(
     name: &str,
     fill: impl FnOnce(&mut IdentityOrder),
 ) -> Result<IdentityChanged, ApiError> {
+    execute_if(node, None, tenant, what, name, fill).await
+}
+
+pub(super) async fn execute_if(
+    node: &Node,
+    precondition: Option<Precondition>,
+    tenant: &str,
+    what: What,
+    name: &str,
+    fill: impl FnOnce(&mut IdentityOrder),
+) -> Result<IdentityChanged, ApiError> {
     let mut order = IdentityOrder { what: what.into(), names: vec![name.to_owned()], ..IdentityOrder::default() };
     order.tenant = tenant.to_owned();
     fill(&mut order);
@@ -244,7 +285,7 @@ pub(super) async fn execute(
             return Err(ApiError::not_found("NOT_FOUND", format!("there is no group `{}`", excerpt(group))));
         }
     }
-    single_changed_identity(node.command_here(Question::Identity(order)).await?)
+    single_changed_identity(precondition::send(node, precondition, Question::Identity(order)).await?)
 }
 
 /// The result of a command with one name.

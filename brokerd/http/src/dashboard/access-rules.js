@@ -1,7 +1,7 @@
 // @ts-check
 // The tab "Access rules": the rules in the built-in user database, by their owners.
-import { ACTIONS, editAccessRules } from './access-rule-form.js';
-import { call, get } from './api.js';
+import { editAccessRules, ruleLines } from './access-rule-form.js';
+import { callIf, create, get, readVersion } from './api.js';
 import { confirm, foreign, h } from './dom.js';
 import { button, field, form, table } from './forms.js';
 import { pager, searchAt } from './parts.js';
@@ -10,12 +10,11 @@ import { some } from './words.js';
 
 /** @typedef {import('./access-rule-form.js').AccessRule} AccessRule */
 /** `key` is the field with the name. All clients have none. @typedef {{id: string, title: string, noun: string, key: string, hasTenant: boolean}} OwnerKind */
-/** @typedef {{name: string, rules: AccessRule[]}} Owner */
+/** @typedef {{name: string, rules: AccessRule[], etag: string}} Owner */
 
 const PATH = '#/access/rules';
 const API = '/authorization/sources/built_in_database/rules';
 const LIMIT = 50;
-const MAX_SHOWN_RULES = 10;
 /** In the order in which their rules apply. @type {OwnerKind[]} */
 const KINDS = [
   { id: 'clients', title: 'Client ids', noun: 'client id', key: 'clientid', hasTenant: false },
@@ -51,50 +50,44 @@ class Owners {
   /** @param {string} text @param {string} page @returns {Promise<{owners: Owner[], meta?: {count: number, page: number, hasnext: boolean}}>} */
   async list(text, page) {
     const { id, key } = this.kind;
-    if (!key) return { owners: [{ name: '', rules: (await get(this.path(''))).rules }] };
-    const { data, meta } = await get(`${API}/${id}`, { [`like_${key}`]: text, tenant: this.tenant, page, limit: LIMIT });
-    return { owners: data.map((/** @type {Owner & Record<string, string>} */ row) => ({ name: row[key], rules: row.rules })), meta };
+    if (!key) {
+      const { value, etag } = await readVersion(this.path(''));
+      return { owners: [{ name: '', rules: value.rules, etag }] };
+    }
+    const { data, meta } = await get(`${API}/${id}`, { [`like_${key}`]: text, tenant: this.tenant, page, limit: LIMIT, etags: 'true' });
+    return { owners: data.map((/** @type {Owner & Record<string, string>} */ row) => ({ name: row[key], rules: row.rules, etag: row.etag })), meta };
   }
 
-  /** POST refuses a name that has rules, so that they are not replaced unseen. */
+  /** Refuses a name that has rules, so that they are not replaced unseen. */
   async add() {
-    const { noun, key } = this.kind;
+    const { noun } = this.kind;
     const isSaved = await editAccessRules({
       title: [`Add rules for a ${noun}${this.ofTenant}`],
       nameLabel: noun[0].toUpperCase() + noun.slice(1),
       rules: [],
-      store: (rules, name) => call('POST', this.path(''), [{ [key]: name, rules }]),
+      store: (rules, name) => create(this.path(name), { rules }),
     });
     return isSaved ? doneNote('The rules are saved.') : null;
   }
 
   /** @param {string} name */
   async edit(name) {
-    const current = await get(this.path(name));
+    const { value, etag } = await readVersion(this.path(name));
     const isSaved = await editAccessRules({
       title: [`Rules of ${this.describe(name)}`],
-      rules: current.rules,
-      store: (rules) => call(name ? 'PUT' : 'POST', this.path(name), { rules }),
+      rules: value.rules,
+      store: (rules) => callIf(etag, name ? 'PUT' : 'POST', this.path(name), { rules }),
     });
     return isSaved ? doneNote('The rules are saved.') : null;
   }
 
-  /** @param {string} name */
-  async remove(name) {
+  /** @param {string} name @param {string} etag */
+  async remove(name, etag) {
     const what = this.kind.id === 'groups' ? `${this.describe(name)} with its rules` : `the rules of ${this.describe(name)}`;
     if (!await confirm(`Delete ${what}? This also applies to connected clients.`, 'Delete')) return null;
-    await call('DELETE', this.path(name));
+    await callIf(etag, 'DELETE', this.path(name));
     return doneNote('The rules are deleted.');
   }
-}
-
-/** @param {AccessRule[]} rules */
-function ruleLines(rules) {
-  if (!rules.length) return ['no rules'];
-  const lines = rules.slice(0, MAX_SHOWN_RULES).map(({ permission, action, topic, only }) => h('div', null,
-    h('span', { class: permission === 'allow' ? 'good' : 'bad' }, permission),
-    ` ${ACTIONS[/** @type {keyof typeof ACTIONS} */ (action)] ?? action} `, foreign(topic), only && [' only for ', foreign(only)]));
-  return [...lines, rules.length > MAX_SHOWN_RULES && h('div', { class: 'small' }, `and ${rules.length - MAX_SHOWN_RULES} more`)];
 }
 
 /** @param {OwnerKind} current @param {string} tenant */
@@ -122,16 +115,14 @@ export async function accessRules(body, query, me) {
   const run = (action) => perform(body, action, () => accessRules(body, query, me));
 
   /** @param {Owner} owner */
-  function row({ name, rules }) {
+  function row({ name, rules, etag }) {
     const label = name || kind.noun;
-    // The API cannot write a condition, so saving would fail or widen the rule.
-    const hasCondition = rules.some((rule) => rule.only);
     return h('tr', null,
       h('td', { class: 'wide' }, name ? foreign(name) : label),
-      h('td', { class: 'wide' }, ruleLines(rules), hasCondition && h('div', { class: 'small' }, 'Only brokerctl can edit rules with a condition.')),
+      h('td', { class: 'wide' }, ruleLines(rules)),
       h('td', { class: 'acts' }, h('span', { class: 'row end' },
-        !hasCondition && button('Edit', label, () => run(() => source.edit(name))),
-        (name || rules.length > 0) && button('Delete', label, () => run(() => source.remove(name)), true))));
+        button('Edit', label, () => run(() => source.edit(name))),
+        (name || rules.length > 0) && button('Delete', label, () => run(() => source.remove(name, etag)), true))));
   }
 
   const title = meta ? `${some(meta.count, kind.noun)}${source.ofTenant}` : 'Rules for all clients';

@@ -1,5 +1,6 @@
 // @ts-check
 // What pages are made of where something is changed: a table, a button in it, a form above it.
+import { Refused } from './api.js';
 import { problem } from './clients.js';
 import { foreign, h } from './dom.js';
 
@@ -16,8 +17,13 @@ export async function then(body, act, load) {
     body.replaceChildren(...(told ? [told] : []), ...await load());
     if (told instanceof HTMLElement) told.querySelector('code')?.focus();
   } catch (error) {
+    // The page is outdated, so a second attempt from it would fail too.
+    const isOutdated = error instanceof Refused && [404, 412].includes(error.status);
+    if (isOutdated) await load().then((content) => body.replaceChildren(...content), () => {});
     body.querySelector('.problem')?.remove();
-    body.prepend(problem(error));
+    const note = problem(error);
+    body.prepend(note);
+    note.scrollIntoView({ block: 'center' });
   }
 }
 

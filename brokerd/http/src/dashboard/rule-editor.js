@@ -1,13 +1,13 @@
 // @ts-check
 // The form that creates or changes a rule. The broker checks the rule, and the form shows where a mistake is.
-import { call, Refused } from './api.js';
+import { call, callIf, Refused } from './api.js';
 import { h, sentence } from './dom.js';
 import { card, field, textField } from './forms.js';
 import { actionsEditor } from './rule-actions.js';
 import { reference } from './rule-reference.js';
 
 /** @typedef {{sql: string, actions: import('./rule-actions.js').Action[], on_error?: string | null}} Logic */
-/** @typedef {Logic & {id: string, name?: string, description: string, enable: boolean, from: string[], origin: string, error: string | null, metrics?: Record<string, number>}} Rule */
+/** @typedef {Logic & {id: string, name?: string, description: string, enable: boolean, from: string[], origin: string, error: string | null, metrics?: Record<string, number>, etag?: string}} Rule */
 
 /** @type {Rule} */
 export const NEW_RULE = { id: '', description: '', sql: 'SELECT *\nFROM "t/#"', actions: [], enable: true, from: ['t/#'], origin: 'cluster', error: null };
@@ -45,6 +45,9 @@ export function editor(rule) {
     return { description: String(given.get('description')), sql: sqlInput.value, actions: actions.read(), on_error: String(given.get('on_error')) || null };
   }
 
+  // A field may alter what it shows, such as line breaks. That is no change by the user.
+  const initial = new Map(Object.entries(read()).map(([key, value]) => [key, JSON.stringify(value)]));
+
   /** Shows a mistake below its field. Returns false if the error names no field. @param {unknown} error */
   function showMistake(error) {
     const message = messageOf(error);
@@ -68,10 +71,9 @@ export function editor(rule) {
     isSaving = true;
     try {
       const [wanted, given] = [read(), new FormData(form)];
-      // Only changed keys are sent, so that what another administrator has changed meanwhile stays.
-      const changed = Object.entries(wanted).filter(([key, value]) => JSON.stringify(value) !== JSON.stringify(rule[/** @type {keyof Rule} */ (key)] ?? null));
+      const changed = Object.entries(wanted).filter(([key, value]) => JSON.stringify(value) !== initial.get(key));
       close(isNew ? await call('POST', '/rules', { ...wanted, id: given.get('id'), enable: given.has('enable') })
-        : await call('PUT', `/rules/${encodeURIComponent(rule.id)}`, Object.fromEntries(changed)));
+        : await callIf(rule.etag, 'PUT', `/rules/${encodeURIComponent(rule.id)}`, Object.fromEntries(changed)));
     } catch (error) {
       if (!(error instanceof Refused && showMistake(error))) {
         mistake.replaceChildren(sentence(messageOf(error)));

@@ -1,6 +1,6 @@
 // @ts-check
 // The list of rules, and the page of one rule with its metrics.
-import { call, get, Refused } from './api.js';
+import { call, callIf, get, Refused, readVersion } from './api.js';
 import { problem } from './clients.js';
 import { confirm, foreign, h, morph, sentence } from './dom.js';
 import { card, field, form, table, textBlock } from './forms.js';
@@ -140,25 +140,27 @@ function one(root, id, me) {
   async function edit() {
     const open = draft(draftKey, rule);
     definition.replaceWith(open.element);
-    editButton.hidden = true;
+    // A change by the other button would outdate the draft.
+    editButton.hidden = toggle.hidden = true;
     open.focus();
     await open.closed;
     if (!root.isConnected) return;
     open.element.replaceWith(definition);
-    editButton.hidden = false;
+    editButton.hidden = toggle.hidden = false;
     editButton.focus();
     await change(async () => {});
   }
 
   async function remove() {
+    const { etag } = rule; // the page refreshes behind the question
     if (!await confirm(`Delete the rule ${id}? It stops on all nodes.`, 'Delete')) return;
-    await call('DELETE', path);
+    await callIf(etag, 'DELETE', path);
     drafts.delete(draftKey);
     location.hash = '#/rules';
   }
 
   const editButton = h('button', { type: 'button', onclick: edit }, 'Edit');
-  const toggle = h('button', { type: 'button', onclick: () => change(() => call('PUT', path, { enable: !rule.enable })) });
+  const toggle = h('button', { type: 'button', onclick: () => change(() => callIf(rule.etag, 'PUT', path, { enable: !rule.enable })) });
   const reset = h('button', { type: 'button', onclick: () => change(() => call('PUT', `${path}/metrics/reset`)) }, 'Reset counts');
   const deleteButton = h('button', { type: 'button', class: 'grave', onclick: () => change(remove) }, 'Delete');
 
@@ -172,12 +174,12 @@ function one(root, id, me) {
 
   async function load() {
     const mine = ++loads;
-    const [stored, counted] = await Promise.all([get(path), get(`${path}/metrics`).catch(problem)]).catch((error) => {
+    const [stored, counted] = await Promise.all([readVersion(path), get(`${path}/metrics`).catch(problem)]).catch((error) => {
       const isGone = error instanceof Refused && error.status === 404;
       throw isGone ? new Refused(404, error.code, 'This rule does not exist. It may have been deleted.') : error;
     });
     if (mine !== loads) return;
-    rule = stored;
+    rule = { ...stored.value, etag: stored.etag };
     if (!summary.parentNode) build();
     toggle.textContent = rule.enable ? 'Disable' : 'Enable';
     update(summary, h('p', null, 'This rule is ', state(rule, counted.metrics), ...(rule.error ? [' ', sentence(rule.error)] : ['.']),

@@ -1,14 +1,12 @@
 // @ts-check
 // Reads and changes the configuration that the cluster stores. A unit is one of its sections, such as `bridges.shop`.
-import { call, get, Refused } from './api.js';
+import { callIf, get, Refused } from './api.js';
 import { confirm } from './dom.js';
 
 /** @typedef {{name: string, value: Record<string, unknown>, etag: string, state: string, reason: string | null}} Unit */
 /** `units` has the names without the section. @typedef {{units: Map<string, Unit>, writable: boolean, destinations: string[]}} Section */
 /** @typedef {{node: string | null, message: string}} Warning */
 /** @typedef {{warnings: Warning[], nodes: {node: string, state: string, reason: string | null}[]}} Outcome */
-
-const CHANGED = 'Someone else has changed this in the meantime, so nothing was saved. Open it again to see the current values.';
 
 /** @param {string} section @returns {Promise<Section>} */
 export async function readSection(section) {
@@ -37,14 +35,7 @@ export const listOf = (value) => [value ?? []].flat().map(String);
  */
 export async function change(method, path, body, etag) {
   /** @param {string} query @returns {Promise<Outcome>} */
-  async function send(query) {
-    try {
-      return await call(method, path + query, body, undefined, etag ? { 'if-match': `"${etag}"` } : {});
-    } catch (error) {
-      if (error instanceof Refused && error.status === 412) throw new Refused(error.status, error.code, CHANGED);
-      throw error;
-    }
-  }
+  const send = (query) => callIf(etag, method, path + query, body);
 
   try {
     return await send('');

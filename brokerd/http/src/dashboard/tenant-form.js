@@ -43,7 +43,12 @@ export async function editTenant(name) {
     // `null` restores the default.
     const limits = Object.fromEntries(LIMITS.map(({ field }, at) => [field, fields[at].read() ?? null]));
     const tenant = { ...limits, name: name ?? inputOf(newName).value };
-    const outcome = await (unit ? change('PUT', `/tenants/${encodeURIComponent(tenant.name)}`, tenant, unit.etag) : change('POST', '/tenants', tenant));
+    const path = `/tenants/${encodeURIComponent(tenant.name)}`;
+    if (name && !unit) {
+      await get(path); // fails if the tenant has been deleted, which POST would undo
+      if (Object.values(limits).every((limit) => limit === null)) return { text: `The tenant ${name} is unchanged.`, outcome: { warnings: [], nodes: [] } };
+    }
+    const outcome = await (unit ? change('PUT', path, tenant, unit.etag) : change('POST', '/tenants', tenant));
     return outcome && { text: `The tenant ${tenant.name} is saved.`, outcome };
   }
 

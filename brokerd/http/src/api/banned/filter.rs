@@ -10,6 +10,7 @@ pub(in crate::api) const FILTERS: &[&str] = &[
     "_page",
     "_limit",
     "tenant",
+    "etags",
     "clientid",
     "username",
     "peerhost",
@@ -30,7 +31,7 @@ impl<'a> Filter<'a> {
     /// A ban has only one kind, so there can be only one filter.
     pub(super) fn parse(call: &'a Call) -> Result<Option<Self>, ApiError> {
         let mut found: Option<Self> = None;
-        for name in &FILTERS[5..] {
+        for name in &FILTERS[6..] {
             let Some(who) = call.param(name)? else { continue };
             let like = name.strip_prefix("like_");
             if let Some(other) = found.replace(Self { kind: like.unwrap_or(name), who, is_substring: like.is_some() }) {
