@@ -115,5 +115,6 @@ async fn current_etag(this: &ThisNode, resource: &Resource) -> Option<String> {
                 _ => None,
             }
         }
+        _ => None,
     }
 }

@@ -216,7 +216,7 @@ impl Owner {
 /// of the user never moves there, and a line of the name moves only if it was put behind one of the user.
 fn count_of_name(lines: &[String], of_name: &[String], of_user: &[String]) -> usize {
     let (name_lines, user_lines): (HashSet<_>, HashSet<_>) = (of_name.iter().collect(), of_user.iter().collect());
-    let is_only_of_user = |line| user_lines.contains(line) && !name_lines.contains(line);
+    let is_only_of_user = |line: &String| user_lines.contains(line) && !name_lines.contains(line);
     let candidates = &lines[..lines.iter().position(is_only_of_user).unwrap_or(lines.len())];
     // A line that both have counts only once for the name.
     let mut unseen = name_lines.clone();

@@ -162,9 +162,8 @@ pub(super) async fn remove(node: &Node, call: &Call) -> Result<Answer, ApiError>
 pub(super) async fn remove_all(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let tenant = call.param("tenant")?.unwrap_or_default();
     let bans = if node.has_identities { fetch_bans(node).await? } else { Vec::new() };
-    for Row { kind, who, tenant, .. } in
-        bans.iter().flat_map(|bans| select(bans, tenant)).map(|(ban, tenant)| row(ban, tenant))
-    {
+    for (ban, tenant) in bans.iter().flat_map(|bans| select(bans, tenant)) {
+        let Row { kind, who, .. } = row(ban, tenant);
         let (kind, who, tenant) = (kind.to_owned(), who.to_owned(), tenant.to_owned());
         let changed =
             execute(node, None, BanOrder { kind, who, tenant, is_lifted: true, ..BanOrder::default() }).await?;

@@ -76,7 +76,7 @@ function user(body, it, tenant, again, scope) {
 async function changeGroups(path, tenant) {
   const [{ value, etag }, { data }] = await Promise.all([readVersion(path), listGroups(tenant)]);
   const isSaved = await editGroups(value, data, (groups) => callIf(etag, 'PUT', path, { groups }));
-  return isSaved && h('p', { class: 'outcome', role: 'status' }, 'The groups are saved.');
+  return isSaved ? h('p', { class: 'outcome', role: 'status' }, 'The groups are saved.') : null;
 }
 
 /** A group that the page does not list; null if there is none. @param {string} path @returns {Promise<Group | null>} */
