@@ -109,20 +109,20 @@ assert.deepEqual((await colleague('GET', '/banned')).data.map((it) => [it.reason
 
 // A SQL rule. Its page refreshes while the editor is open.
 const sql = page.locator('main [name=sql]');
-await colleague('POST', '/rules', { id: 'hot', sql: 'SELECT a FROM "t"' });
+await colleague('POST', '/rules', { id: 'hot', sql: 'SELECT topic FROM "t"' });
 await go('#/rules/hot');
 await click('Edit');
-await sql.fill('SELECT mine FROM "t"');
-await colleague('PUT', '/rules/hot', { sql: 'SELECT theirs FROM "t"', enable: false });
+await sql.fill('SELECT payload FROM "t"');
+await colleague('PUT', '/rules/hot', { sql: 'SELECT qos FROM "t"', enable: false });
 await see('This rule is disabled');
 await refused(() => click('Save'));
-assert.equal(await sql.inputValue(), 'SELECT mine FROM "t"', 'the draft stays');
+assert.equal(await sql.inputValue(), 'SELECT payload FROM "t"', 'the draft stays');
 await click('Cancel');
 await click('Edit');
-assert.equal(await sql.inputValue(), 'SELECT theirs FROM "t"');
-await sql.fill('SELECT theirs, mine FROM "t"');
+assert.equal(await sql.inputValue(), 'SELECT qos FROM "t"');
+await sql.fill('SELECT qos, payload FROM "t"');
 await click('Save');
-await see('SELECT theirs, mine', page.locator('pre'));
+await see('SELECT qos, payload', page.locator('pre'));
 
 // A tenant that has only a user.
 await colleague('POST', `${USERS}?tenant=acme`, { user_id: 'bob' });

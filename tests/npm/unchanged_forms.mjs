@@ -25,7 +25,7 @@ for (const [view, button, path] of [
   assert.deepEqual(await read(path), before, path);
 }
 
-await api('POST', '/rules', { id: 'hot', description: 'two\nlines', sql: 'SELECT a\r\nFROM "t"', actions: [{ function: 'republish', args: { topic: 'b', payload: '' } }] });
+await api('POST', '/rules', { id: 'hot', description: 'two\nlines', sql: 'SELECT topic\r\nFROM "t"', actions: [{ function: 'republish', args: { topic: 'b', payload: '' } }] });
 const before = await read('/rules/hot');
 await go('#/rules/hot');
 await click('Edit');

@@ -53,7 +53,7 @@ async fn assert_outdated(api: &Api, method: &str, path: &str, body: impl Into<Op
 async fn outdated_version_neither_changes_nor_recreates() {
     let (_node, api) = start_node().await;
     succeed(&api, "POST", USERS, json!({ "user_id": "ann" })).await;
-    succeed(&api, "POST", "/api/v5/rules", json!({ "id": "r", "sql": "SELECT a FROM \"t\"" })).await;
+    succeed(&api, "POST", "/api/v5/rules", json!({ "id": "r", "sql": "SELECT topic FROM \"t\"" })).await;
     let owners = ["groups/g", "groups/g?tenant=acme", "clients/c", "users/ann", "users/of-token"];
     let owners = owners.map(|owner| (format!("{RULES}/{owner}"), rules("allow", "#"), rules("deny", "#")));
     let others = [
@@ -103,7 +103,7 @@ async fn version_of_user_covers_its_secrets_and_its_creation() {
 async fn simultaneous_changes_through_two_nodes_have_one_winner() {
     let (_cluster, apis) = start_cluster().await;
     succeed(&apis[0], "POST", USERS, json!({ "user_id": "ann" })).await;
-    succeed(&apis[0], "POST", "/api/v5/rules", json!({ "id": "r", "sql": "SELECT a FROM \"t\"" })).await;
+    succeed(&apis[0], "POST", "/api/v5/rules", json!({ "id": "r", "sql": "SELECT topic FROM \"t\"" })).await;
     let names: Vec<_> = (0..2 * RACES).map(|number| format!("g{number}")).collect();
     let groups: Value = names.iter().map(|name| json!({ "group": name, "rules": [] })).collect();
     succeed(&apis[0], "POST", &format!("{RULES}/groups"), groups).await;
