@@ -1,7 +1,7 @@
 // @ts-check
 // The same API that scripts use, with the cookie of this page.
 
-const CHANGED = 'Someone else has changed or deleted this in the meantime, so nothing was saved. Open it again to see the current values.';
+const CHANGED = 'Someone else has changed this in the meantime, or deleted it, so nothing was saved. Open it again to see the current values.';
 
 /** What the API refused, with its reason. */
 export class Refused extends Error {
