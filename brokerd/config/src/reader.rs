@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub(super) use report::{HIDDEN, redacted, without_paths};
+pub(super) use report::{HIDDEN, may_quote_secret, redacted, redacted_for_admins, without_paths};
 
 use super::layers::{Entries, Entry};
 use super::rows::{self, InlineTableReader};

@@ -76,6 +76,7 @@ pub async fn run(parts: Parts, stop: CancellationToken) {
 
 fn alarm(to: &Collector, why: &str) -> AlarmCause {
     let Collector { base, path, protocol, .. } = to;
+    let path = if matches!(path.as_str(), "/v1/metrics" | "/v1/traces") { path } else { "" }; // others may have a key
     let (by, next) = match protocol {
         Protocol::Http => {
             ("http/protobuf", command_with_name("curl -i", &format!("{base}{path}"), "brokerctl conf show"))

@@ -18,7 +18,7 @@ impl Access {
         let of_jwt = rules.logins.jwt.as_ref().and_then(|jwt| {
             let place = match jwt.settings.keys.as_ref()? {
                 config::Keys::File(path) => path.display().to_string(),
-                config::Keys::Url(url) => format!("{}{}", url.base, url.path),
+                config::Keys::Url(url) => url.base.clone(), // the path may contain a secret
             };
             Some(FailingSource { key: "auth.jwt.keys", place: printable(&place), why: jwt.last_error.lock().clone()? })
         });

@@ -137,13 +137,11 @@ impl AuthBackend {
         }
     }
 
-    /// The URL or address for display. Omits the query of a URL, which may contain a secret.
+    /// The URL or address for display. Omits the path and the query of a URL, which may contain a secret.
     #[must_use]
     pub fn place(&self) -> String {
         match &self.target {
-            AuthTarget::Http(service) => {
-                format!("{}{}", service.url.base, service.url.path.split('?').next().unwrap_or_default())
-            }
+            AuthTarget::Http(service) => service.url.base.clone(),
             AuthTarget::Sql { server, .. } => server.address.clone(),
             AuthTarget::Redis { server, .. } => server.address.clone(),
         }

@@ -121,18 +121,41 @@ impl Reader {
     }
 }
 
-/// The value of a key, with secrets hidden.
+/// The value of a key as everybody may see it, with secrets hidden.
 pub(crate) fn redacted(key: &str, entry: &Entry) -> String {
+    if may_quote_secret(key, entry) { HIDDEN.into() } else { redacted_for_admins(key, entry) }
+}
+
+/// Shows bodies and SQL, which an administrator must read in order to edit a stored bridge.
+pub(crate) fn redacted_for_admins(key: &str, entry: &Entry) -> String {
     if is_secret(key, entry) {
         return HIDDEN.into();
     }
-    let text = without_password(&entry.value.to_string());
-    // The query may contain a token.
-    if let Some((url, _)) = text.split_once('?').filter(|_| matches!(key, "auth.http.url" | "authz.http.url")) {
-        return format!("{url}?...\"");
-    }
     let is_of_bridge = key.starts_with("bridges.") || key.starts_with("stored.destinations.");
-    if is_of_bridge && key.ends_with(".address") { without_paths(&text) } else { text }
+    let is_of_backend = matches!(key, "auth.http.url" | "authz.http.url" | "auth.jwt.keys");
+    let text = entry.value.to_string();
+    if !(is_of_backend || is_of_bridge && key.ends_with(".address")) {
+        return without_password(&text);
+    }
+    // The text after an `@` in a path would pass for the host.
+    if without_paths(&text).matches('@').count() < text.matches('@').count() {
+        return HIDDEN.into();
+    }
+    let text = without_paths(&without_password(&text));
+    match text.split_once('?') {
+        Some((url, _)) if is_of_backend => format!("{url}?...\""), // a URL that lacks its scheme
+        _ => text,
+    }
+}
+
+/// A service may expect its key in the body of a request, and SQL may have one in a string literal.
+pub(crate) fn may_quote_secret(key: &str, entry: &Entry) -> bool {
+    let has_literal = || entry.text().is_none_or(|sql| sql.contains(['\'', '"']) || sql.contains("$$"));
+    match key.split('.').collect::<Vec<_>>()[..] {
+        ["auth" | "authz" | "bridges", _, "body", ..] => true,
+        ["auth" | "authz", _, "query"] | ["bridges", _, "statement"] => has_literal(),
+        _ => false,
+    }
 }
 
 /// Hides the paths and queries of web addresses, because they may contain a token.

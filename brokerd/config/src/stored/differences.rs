@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::units::is_within;
 use crate::notation::{parse_duration, parse_size};
+use crate::reader::HIDDEN;
 use crate::{Running, Setting};
 
 /// With other values, a client or a message would be treated differently on each node. Access rules and SQL rules have
@@ -73,7 +74,9 @@ pub fn differing_keys(one: &[Setting], other: &[Setting]) -> Vec<String> {
         let both = [one.get(key), other.get(key)];
         let is_local = both.iter().flatten().any(|it| it.source != "default" && it.source != "stored");
         let [one, other] = both.map(|setting| setting.map(|it| canonical(&it.value)));
-        is_local && one != other
+        // A node of version 0.5.0 shows values that this one hides.
+        let is_hidden = matches!((&one, &other), (Some(one), Some(other)) if one == HIDDEN || other == HIDDEN);
+        is_local && !is_hidden && one != other
     };
     let keys: BTreeSet<&str> = one.keys().chain(other.keys()).copied().collect();
     keys.into_iter().filter(differs).map(str::to_owned).collect()

@@ -1,10 +1,11 @@
 //! The secrets within a stored bridge, such as its headers and the path of its URL. They can be written, but not read.
 
+use proto::admin::QueryUnits;
 use serde_json::{Map, Value as Json};
 
 use super::layer::entry;
 use super::units::{Unit, excerpt};
-use crate::reader::{HIDDEN, redacted, without_paths};
+use crate::reader::{HIDDEN, may_quote_secret, redacted_for_admins, without_paths};
 
 /// The keys that decide which server gets the secrets.
 const SERVER_KEYS: [&str; 4] = ["address", "destination", "proxy", "tls_server_name"];
@@ -20,9 +21,24 @@ pub fn shown(unit: &str, value: &Json) -> Json {
     fields.iter().map(|(field, value)| (field.clone(), shown_field(unit, field, value))).collect()
 }
 
+/// Also hides the body and the SQL of a bridge, for callers who are no administrators.
+pub fn hide_templates(units: &mut QueryUnits) {
+    for unit in &mut units.rows {
+        for version in &mut unit.versions {
+            let Ok(Json::Object(mut fields)) = serde_json::from_str(&version.value) else { continue };
+            for (field, value) in &mut fields {
+                if may_quote_secret(&format!("{}.{field}", unit.name), &entry(value)) {
+                    *value = HIDDEN.into();
+                }
+            }
+            version.value = Json::Object(fields).to_string();
+        }
+    }
+}
+
 fn shown_field(unit: &str, field: &str, value: &Json) -> Json {
     let entry = entry(value);
-    let text = redacted(&format!("{unit}.{field}"), &entry);
+    let text = redacted_for_admins(&format!("{unit}.{field}"), &entry);
     match value {
         _ if text == entry.value.to_string() => value.clone(),
         _ if field != "address" => HIDDEN.into(),

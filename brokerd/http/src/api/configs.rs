@@ -74,6 +74,10 @@ fn caller(call: &Call) -> &str {
     call.caller.as_ref().map_or("", |caller| caller.name.as_str())
 }
 
+fn is_administrator(call: &Call) -> bool {
+    call.caller.as_ref().is_some_and(|caller| caller.role.may(brokerd_admin::grpc::Need::Govern))
+}
+
 /// Refuses a request that would let the caller act as a writer of the stored configuration.
 pub(super) fn guard_writers(
     node: &Node,
@@ -105,7 +109,12 @@ async fn page(
     let mut asked = QueryUnitPage::default();
     (asked.section, asked.after, asked.with_versions) = (section.to_owned(), after.to_owned(), with_versions);
     match ask(node, call, Question::Units(asked)).await? {
-        Reply::Units(units) => Ok(units),
+        Reply::Units(mut units) => {
+            if !is_administrator(call) {
+                brokerd_config::internal::hide_templates(&mut units);
+            }
+            Ok(units)
+        }
         _ => Err(ApiError::unsupported_answer()),
     }
 }
@@ -178,11 +187,10 @@ pub(super) fn unconfirmed(loss: &str) -> ApiError {
 pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let [section, after] = [call.param("section")?, call.param("cursor")?].map(Option::unwrap_or_default);
     let units = page(node, call, section, after, false).await?;
-    let is_administrator = call.caller.as_ref().is_some_and(|it| it.role.may(brokerd_admin::grpc::Need::Govern));
     Ok(answer::ok(&json!({
         "data": Value::from_iter(units.rows.iter().map(QueryUnit::to_json)),
         "next": Some(&units.next).filter(|next| !next.is_empty()),
-        "writable": is_administrator && node.asker.config_access(caller(call)).is_writer(),
+        "writable": is_administrator(call) && node.asker.config_access(caller(call)).is_writer(),
         "destinations": units.destinations,
     })))
 }
