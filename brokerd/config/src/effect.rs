@@ -74,6 +74,10 @@ const LIVE_KEYS: &[&str] = &[
     "rules",
     "sparkplug",
     "stored",
+    // Together: roles that a reload has removed must not make administrators of the users of a former file.
+    "http.api_key_file",
+    "http.users_file",
+    "http.roles",
     "log.filter",
     "log.format",
 ];

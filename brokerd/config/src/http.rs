@@ -24,7 +24,7 @@ pub struct Http {
     pub api_key_file: Option<PathBuf>,
     /// The file with the users who can log in, and their password hashes.
     pub people_file: Option<PathBuf>,
-    /// The names and roles of the users who are not administrators.
+    /// The names and roles of these users. The others are viewers, or administrators if the list is empty.
     pub roles: Vec<(String, String)>,
     /// The host names by which browsers may address this node.
     pub hosts: Vec<String>,

@@ -1,11 +1,16 @@
 //! Records changes by HTTP in the log and the audit log. Includes only selected fields of the body, which may contain
 //! passwords or payloads.
 
-use brokerd_admin::grpc::Need;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use brokerd_admin::grpc::{AccessChange, Need};
 use brokerd_base::audit::Change;
 use brokerd_base::time::wall_millis;
 use hyper::{Method, StatusCode};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::answer::{Answer, ApiError, ChangedNames};
@@ -16,77 +21,129 @@ use super::node::Node;
 use super::routes::Route;
 
 /// Fields that describe the subject of a change.
-const SUBJECT_FIELDS: [&str; 8] = ["name", "user_id", "username", "clientid", "topic", "as", "who", "role"];
+const SUBJECT_FIELDS: [&str; 9] = ["name", "user_id", "username", "clientid", "group", "topic", "as", "who", "role"];
 
 /// Fields by which a search finds a change.
-const SEARCH_FIELDS: [&str; 5] = ["name", "user_id", "username", "clientid", "who"];
+const SEARCH_FIELDS: [&str; 6] = ["name", "user_id", "username", "clientid", "who", "group"];
 
-/// A change in progress. Keeps the required data, because the body is gone afterwards.
-pub(super) struct PendingAuditEntry {
-    subject: String,
-    names: Vec<String>,
-    detail: String,
-    started: Instant,
+/// Limits the running changes, which outlive their connections. Further ones wait.
+static CHANGE_PERMITS: Semaphore = Semaphore::const_new(256);
+
+tokio::task_local! {
+    /// The changes of access that the current request has made.
+    static DONE: RefCell<Vec<AccessChange>>;
 }
 
-impl PendingAuditEntry {
-    /// `None` for requests that change nothing.
-    pub(super) fn new(route: &Route, call: &Call) -> Option<Self> {
-        (route.method != Method::GET && route.need != Need::See).then(|| {
-            let body = serde_json::from_slice(&call.body).unwrap_or_default();
-            let (subject, names, detail) = (subject(call, &body), changed_names(call, &body), detail(call, &body));
-            Self { subject, names, detail, started: Instant::now() }
-        })
-    }
+/// Adds to the entry of the current request. The entry thus has what was done, whatever the body has asked for.
+pub(super) fn note_done(change: AccessChange) {
+    let _ = DONE.try_with(|done| done.borrow_mut().push(change));
+}
 
-    pub(super) fn record(
-        mut self,
-        node: &Node,
-        route: &Route,
-        call: &Call,
-        path: &str,
-        answer: &Result<Answer, ApiError>,
-    ) {
-        let who = call.caller.as_ref().map_or("-", |caller| caller.name.as_str());
+pub(super) fn is_change(route: &Route, call: &Call) -> bool {
+    route.method != Method::GET && route.need != Need::See && call.flag("dry_run") != Ok(Some(true))
+}
+
+/// Runs and records a change. A task of its own does that, so that a caller cannot avoid the entry by hanging up.
+pub(super) async fn run_change(
+    node: Arc<Node>,
+    route: &'static Route,
+    call: Call,
+    path: String,
+) -> Result<Answer, ApiError> {
+    let permit = CHANGE_PERMITS.acquire().await;
+    let task = tokio::spawn(brokerd_base::boxed(DONE.scope(RefCell::default(), async move {
+        let (_permit, started) = (permit, Instant::now());
+        let answer = (route.run)(&node, &call).await;
         let status = answer.as_ref().map_or_else(|refusal| refusal.status, |answer| answer.status());
-        log(route, call, path, who, status);
-        let is_login = route.need == Need::Nothing;
-        let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
-        // Scripts publish too often for the audit log, and password guessing could fill it.
-        if route.need == Need::Publish && !is_page || is_login && answer.is_err() {
-            return;
+        log(route, &call, &path, status);
+        if let Some(audit) = node.asker.audit() {
+            let (status, took_ms) =
+                (status.as_u16().into(), started.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
+            for entry in entries(route, &call, &answer, &DONE.with(RefCell::take)) {
+                audit.note(Change { status, took_ms, ..entry });
+            }
         }
-        let Some(audit) = node.asker.audit() else { return };
-        if let Some(ChangedNames(names)) = answer.as_ref().ok().and_then(|answer| answer.extensions().get()) {
-            let more = names.len().saturating_sub(1);
-            self.subject = names.first().cloned().unwrap_or_default();
-            self.subject += &if more > 0 { format!(" and {more} more") } else { String::new() };
-            self.names.clone_from(names);
+        answer
+    })));
+    task.await.unwrap_or_else(|_| Err(ApiError::internal("an internal error ended the request: see the log")))
+}
+
+/// A request that fails after a part of its work has two entries: for that part, and for the failure.
+fn entries(route: &Route, call: &Call, answer: &Result<Answer, ApiError>, done: &[AccessChange]) -> Vec<Change> {
+    let is_login = route.need == Need::Nothing;
+    let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
+    // Scripts publish too often for the audit log, and password guessing could fill it.
+    if route.need == Need::Publish && !is_page || is_login && answer.is_err() {
+        return Vec::new();
+    }
+    let body = serde_json::from_slice(&call.body).unwrap_or_default();
+    let mut entry = Change {
+        at: wall_millis(),
+        who: caller_name(call).to_owned(),
+        from: call.from.to_string(),
+        by: if is_page { "page" } else { "api" }.into(),
+        action: format!("{} {}", route.method, route.path),
+        subject: subject(call, &body),
+        names: changed_names(call, &body),
+        detail: tenant(call, &body).map(|name| format!("tenant {name}")).unwrap_or_default(),
+        failure: match answer {
+            Err(refusal) => refusal.message.clone(),
+            // Some routes refuse in EMQX's form, which is no `ApiError`.
+            Ok(answer) if !answer.status().is_success() => answer.status().to_string(),
+            Ok(_) => String::new(),
+        },
+        ..Change::default()
+    };
+    if let Some(ChangedNames(names)) = answer.as_ref().ok().and_then(|answer| answer.extensions().get()) {
+        entry.subject = summarize(names);
+        entry.names.clone_from(names);
+    }
+    if is_login {
+        let who = std::mem::take(&mut entry.subject);
+        return vec![Change { who, names: Vec::new(), detail: String::new(), ..entry }];
+    }
+    if done.is_empty() {
+        return vec![entry];
+    }
+    let names = Vec::from_iter(BTreeSet::from_iter(done.iter().flat_map(|change| change.names.clone())));
+    let subject = if entry.subject.is_empty() { summarize(&names) } else { entry.subject.clone() };
+    let made = Change { subject, names, detail: describe(done), failure: String::new(), ..entry.clone() };
+    if entry.failure.is_empty() { vec![made] } else { vec![made, entry] }
+}
+
+fn summarize(names: &[String]) -> String {
+    match names {
+        [] => String::new(),
+        [only] => only.clone(),
+        [first, more @ ..] => format!("{first} and {} more", more.len()),
+    }
+}
+
+/// Names the tenant where it changes, and the owner of each change if there are several.
+fn describe(done: &[AccessChange]) -> String {
+    let has_one_owner = done.windows(2).all(|pair| pair[0].names == pair[1].names);
+    let (mut parts, mut tenant) = (Vec::new(), "");
+    for change in done {
+        if change.tenant != tenant {
+            tenant = &change.tenant;
+            parts.push(if tenant.is_empty() { "no tenant".to_owned() } else { format!("tenant {tenant}") });
         }
-        audit.note(Change {
-            at: wall_millis(),
-            who: if is_login { self.subject.clone() } else { who.to_owned() },
-            from: call.from.to_string(),
-            by: if is_page { "page" } else { "api" }.into(),
-            action: format!("{} {}", route.method, route.path),
-            subject: if is_login { String::new() } else { self.subject },
-            detail: self.detail,
-            names: if is_login { Vec::new() } else { self.names },
-            is_bulk: false,
-            failure: match answer {
-                Err(refusal) => refusal.message.clone(),
-                // These routes refuse in EMQX's form, which is no `ApiError`.
-                Ok(_) if route.need == Need::Publish && !status.is_success() => status.to_string(),
-                Ok(_) => String::new(),
-            },
-            status: status.as_u16().into(),
-            took_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        parts.push(match change.names.first() {
+            Some(name) if !has_one_owner => format!("{name}: {}", change.effect),
+            _ => change.effect.clone(),
         });
     }
+    parts.join(", ")
 }
 
-/// The names of the changed objects, from the body or else from the path. A list of topics has none.
+/// The names in a request, from the body or else from the path. A list of topics has none.
 fn changed_names(call: &Call, body: &Value) -> Vec<String> {
+    // The id of a credential may follow the user.
+    if let [authenticator, user, ..] = &call.parts[..]
+        && authenticator == AUTHENTICATOR
+    {
+        return vec![user.clone()];
+    }
     let of =
         |one: &Value| SEARCH_FIELDS.iter().find_map(|field| one[*field].as_str()).or(one.as_str()).map(str::to_owned);
     match body {
@@ -95,22 +152,19 @@ fn changed_names(call: &Call, body: &Value) -> Vec<String> {
     }
 }
 
-fn detail(call: &Call, body: &Value) -> String {
-    let groups = body["groups"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let tenant = call.params("tenant").filter(|name| !name.is_empty()).map(|name| format!("tenant {name}"));
-    tenant.chain(groups.map(|name| format!("group {name}"))).collect::<Vec<_>>().join(", ")
+fn tenant<'c>(call: &'c Call, body: &'c Value) -> Option<&'c str> {
+    call.params("tenant").chain(body["tenant"].as_str()).find(|name| !name.is_empty())
+}
+
+fn caller_name(call: &Call) -> &str {
+    call.caller.as_ref().map_or("-", |caller| caller.name.as_str())
 }
 
 fn subject(call: &Call, body: &Value) -> String {
     let mut parts = call.parts.clone();
     parts.retain(|part| part != AUTHENTICATOR); // there is only one
     match body {
-        Value::Object(body) => {
-            parts.extend(subject_values(body));
-            if body.contains_key("link") {
-                parts.push("brokerctl".into());
-            }
-        }
+        Value::Object(body) => parts.extend(subject_values(body)),
         Value::Array(all) => {
             match all.first() {
                 Some(Value::Object(first)) => parts.extend(subject_values(first)),
@@ -129,8 +183,8 @@ fn subject_values(body: &serde_json::Map<String, Value>) -> impl Iterator<Item =
     SUBJECT_FIELDS.iter().filter_map(|name| body.get(*name)?.as_str().map(str::to_owned))
 }
 
-fn log(route: &Route, call: &Call, path: &str, who: &str, status: StatusCode) {
-    let (who, path, status) = (call::excerpt(who), call::excerpt(path), status.as_u16());
+fn log(route: &Route, call: &Call, path: &str, status: StatusCode) {
+    let (who, path, status) = (call::excerpt(caller_name(call)), call::excerpt(path), status.as_u16());
     let (from, method) = (call.from, &route.method);
     if route.need == Need::Publish {
         tracing::debug!(target: "brokerd_base::audit", who, %from, %method, path, status, "published by HTTP");
@@ -166,7 +220,8 @@ mod tests {
         assert_eq!(of(&["clients"], rules).1, ["pump-7", "pump-8"]);
         assert_eq!(of(&["pump-7"], r#"[{"topic":"a"},{"topic":"b"}]"#).1, ["pump-7"]);
         assert_eq!(of(&["built_in_database", "users", "pump-7"], r#"{"rules":[]}"#).1, ["pump-7"]);
-        assert_eq!(subject_of(&[], r#"{"link":"hunter2"}"#), "brokerctl");
+        assert_eq!(of(&[AUTHENTICATOR, "pump-7", "id"], "").1, ["pump-7"]);
+        assert_eq!(subject_of(&[], r#"{"link":"hunter2"}"#), "");
         assert_eq!(subject_of(&["pump-7"], "junk"), "pump-7");
     }
 }

@@ -1,9 +1,12 @@
 //! Users of the dashboard, and the limit for their login attempts.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use brokerd_access::auth::{Access, AccessError, Credentials, Denied, Principal, verify_password_hash};
 use brokerd_admin::grpc::{Asker, Role};
 use brokerd_config as config;
@@ -26,16 +29,20 @@ const MAX_TRACKED_LOGINS: usize = 10_000;
 const MAX_FILE_SIZE: u64 = 16 << 20;
 const MAX_QUEUED: usize = 16;
 
-#[derive(Clone)]
 pub(super) struct UserFile {
     access: Access,
-    /// Hashes of the password entries by name, to detect changed passwords.
-    digests: HashMap<String, Vec<u8>>,
+    users: HashMap<String, User>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct User {
+    role: Role,
+    /// Of the role and the password entry. The user's logins end when it changes.
+    digest: String,
 }
 
 pub(super) struct DashboardUsers {
-    file: RwLock<Option<UserFile>>,
-    roles: HashMap<String, Role>,
+    file: RwLock<Option<Arc<UserFile>>>,
     failed_logins: Mutex<HashMap<(String, IpAddr), FailedLogins>>,
     hasher: RandomState,
 }
@@ -51,26 +58,34 @@ struct FailedLogins {
 impl DashboardUsers {
     #[cfg(test)]
     pub(super) fn none() -> Self {
-        Self {
-            file: RwLock::default(),
-            roles: HashMap::new(),
-            failed_logins: Mutex::default(),
-            hasher: RandomState::new(),
-        }
+        Self { file: RwLock::default(), failed_logins: Mutex::default(), hasher: RandomState::new() }
     }
 
     pub(super) fn load(config: &config::Http) -> Result<Self, String> {
-        let roles = config.roles.iter().filter_map(|(name, role)| Some((name.clone(), Role::parse(role)?)));
-        let file = RwLock::new(Self::read(config)?);
-        Ok(Self { file, roles: roles.collect(), failed_logins: Mutex::default(), hasher: RandomState::new() })
+        let file = RwLock::new(Self::read(config)?.map(Arc::new));
+        Ok(Self { file, failed_logins: Mutex::default(), hasher: RandomState::new() })
     }
 
-    /// Replaces the users. Returns those whose password has changed or who are gone.
+    /// Replaces the users. Returns those whose password or role has changed, or who are gone.
     pub(super) fn replace(&self, read: Option<UserFile>) -> Vec<String> {
-        let former = std::mem::replace(&mut *self.file.write(), read.clone());
-        let proofs = read.map(|read| read.digests).unwrap_or_default();
-        let is_other = |(name, proof): &(String, Vec<u8>)| proofs.get(name) != Some(proof);
-        former.into_iter().flat_map(|read| read.digests).filter(is_other).map(|(name, _)| name).collect()
+        let former = std::mem::replace(&mut *self.file.write(), read.map(Arc::new));
+        let changed =
+            former.iter().flat_map(|file| &file.users).filter(|(name, it)| self.user(name).as_ref() != Some(it));
+        changed.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn user(&self, name: &str) -> Option<User> {
+        self.file.read().as_ref()?.users.get(name).cloned()
+    }
+
+    /// `None` if the file lacks the name.
+    pub(super) fn role(&self, name: &str) -> Option<Role> {
+        self.user(name).map(|user| user.role)
+    }
+
+    pub(super) fn digests(&self) -> BTreeMap<String, String> {
+        let file = self.file.read();
+        file.iter().flat_map(|file| &file.users).map(|(name, user)| (name.clone(), user.digest.clone())).collect()
     }
 
     /// Reads `http.users_file`, which has the format of `auth.password_file`. Passwords are checked on a separate
@@ -86,14 +101,14 @@ impl DashboardUsers {
                 cache_size: 0,
                 ..Default::default()
             };
-            let digests = read_digests(file);
+            let users = read_users(file, &config.roles);
             let access = Access::load(&auth).map_err(|error| match error {
                 AccessError::File { path, why, .. } => {
                     AccessError::File { key: "http.users_file", path, why }.to_string()
                 }
                 other => other.to_string(),
             })?;
-            Ok::<_, String>(UserFile { access, digests })
+            Ok::<_, String>(UserFile { access, users })
         };
         config.people_file.as_ref().map(load).transpose()
     }
@@ -108,7 +123,7 @@ impl DashboardUsers {
         table: Option<&Asker>,
     ) -> Result<(String, Role), ApiError> {
         let read = self.file.read().clone();
-        let is_in_file = read.as_ref().is_some_and(|read| read.digests.contains_key(name));
+        let is_in_file = read.as_ref().is_some_and(|read| read.users.contains_key(name));
         let table = table.filter(|table| table.has_logins() && !is_in_file);
         if table.is_none() && read.is_none() {
             let why = "no dashboard users are configured: set auth.identities = true and run `brokerctl admins add NAME \
@@ -125,7 +140,7 @@ impl DashboardUsers {
         }
         let found = match (table, read) {
             (Some(table), _) => check_in_db(table, name, password).await,
-            (None, Some(UserFile { access, .. })) => self.check_in_file(&access, name, password).await,
+            (None, Some(file)) => self.check_in_file(&file, name, password).await,
             (None, None) => Ok(None),
         };
         match found {
@@ -143,15 +158,17 @@ impl DashboardUsers {
 
     async fn check_in_file(
         &self,
-        access: &Access,
+        file: &UserFile,
         name: &str,
         password: &str,
     ) -> Result<Option<(String, Role)>, LoginQueueFull> {
         let password = Some(password.as_bytes().into());
         let given = Credentials { username: Some(name.into()), password, ..Default::default() };
-        match access.authenticate(given).await {
+        match file.access.authenticate(given).await {
             Ok(Principal::User(_)) => {
-                Ok(Some((name.to_owned(), self.roles.get(name).copied().unwrap_or(Role::Administrator))))
+                // A reload during the check has revoked only the logins that existed then.
+                let user = self.user(name).filter(|user| file.users.get(name) == Some(user));
+                Ok(user.map(|user| (name.to_owned(), user.role)))
             }
             Err(Denied::Busy) => Err(LoginQueueFull),
             Ok(Principal::Anonymous) | Err(_) => Ok(None),
@@ -177,13 +194,19 @@ async fn check_in_db(table: &Asker, name: &str, password: &str) -> Result<Option
 }
 
 /// Ignores errors, because `Access::load` reports them.
-fn read_digests(file: &std::path::Path) -> HashMap<String, Vec<u8>> {
+fn read_users(file: &std::path::Path, roles: &[(String, String)]) -> HashMap<String, User> {
     let text = files::read_text(file, MAX_FILE_SIZE, files::Others::ReadAndWrite).unwrap_or_default();
-    let proof = |(_, line): (usize, &str)| {
+    // A forgotten or misspelled name must not become an administrator.
+    let unlisted = if roles.is_empty() { Role::Administrator } else { Role::Viewer };
+    let roles: HashMap<&str, Role> =
+        roles.iter().filter_map(|(name, role)| Some((name.as_str(), Role::parse(role)?))).collect();
+    let user = |(_, line): (usize, &str)| {
         let (name, hash) = line.split_once(':')?;
-        Some((name.trim().to_owned(), hash_secret(hash.trim())))
+        let role = roles.get(name.trim()).copied().unwrap_or(unlisted);
+        let digest = URL_SAFE_NO_PAD.encode(hash_secret(&format!("{}:{}", role.name(), hash.trim())));
+        Some((name.trim().to_owned(), User { role, digest }))
     };
-    files::lines(&text).filter_map(proof).collect()
+    files::lines(&text).filter_map(user).collect()
 }
 
 fn record_failure(

@@ -6,10 +6,11 @@ use std::sync::OnceLock;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use brokerd_admin::grpc::{Asker, Role};
+use brokerd_admin::internal::LINK_USER;
 use brokerd_config as config;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, ORIGIN};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::{Method, StatusCode};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::answer::ApiError;
 use super::dashboard_users::DashboardUsers;
@@ -39,7 +40,10 @@ pub(super) struct AccessControl {
     pub(super) keys: RwLock<Keys>,
     pub(super) dashboard_users: DashboardUsers,
     pub(super) tokens: Tokens,
+    /// As at the start.
     pub(super) config: config::Http,
+    /// As of the last reload, which applies the keys about logins.
+    pub(super) reloaded: Mutex<config::Http>,
     /// Checks keys that are in no file. Missing until the node serves.
     pub(super) asker: OnceLock<Asker>,
 }
@@ -53,7 +57,8 @@ impl AccessControl {
         let keys = RwLock::new(Keys::load(config.api_key_file.as_deref())?);
         let dashboard_users = DashboardUsers::load(config)?;
         let tokens = Tokens::new(secret)?;
-        Ok(Self { keys, dashboard_users, tokens, config: config.clone(), asker: OnceLock::new() })
+        let reloaded = Mutex::new(config.clone());
+        Ok(Self { keys, dashboard_users, tokens, config: config.clone(), reloaded, asker: OnceLock::new() })
     }
 
     /// The caller of a request. `None` without credentials.
@@ -67,6 +72,17 @@ impl AccessControl {
             check_origin(headers)?;
         }
         self.check_token(token, AuthMethod::Cookie, now).map(Some)
+    }
+
+    /// Whether the caller of an earlier request still has access, with the same role.
+    pub(super) fn is_unchanged(&self, caller: &Caller, authorization: Option<&HeaderValue>, now: u64) -> bool {
+        if caller.auth_method == AuthMethod::Key {
+            let given = authorization.and_then(|given| given.to_str().ok()).unwrap_or_default();
+            return self.check_auth_header(given, now).is_ok_and(|current| current == *caller);
+        }
+        let Caller { name, login, role, since, .. } = caller.clone();
+        let bearer = Claims { name, login, role, since };
+        self.tokens.is_active(&bearer, now) && self.current_role(&bearer) == Some(role)
     }
 
     fn check_auth_header(&self, given: &str, now: u64) -> Result<Caller, ApiError> {
@@ -113,12 +129,23 @@ impl AccessControl {
         }
     }
 
-    /// The role of a login. `None` if its password in the user database has changed or is gone.
+    /// The role of a login. `None` if what it was based on has changed or is gone.
     fn current_role(&self, bearer: &Claims) -> Option<Role> {
-        let mut parts = bearer.login.split(SEPARATOR).skip(1);
-        let (Some(id), Some(_number)) = (parts.next(), parts.next()) else { return Some(bearer.role) };
-        let (login, role) = self.asker.get()?.login(&bearer.name)?;
-        (login.id == id).then_some(role)
+        match bearer.login.split(SEPARATOR).collect::<Vec<_>>()[..] {
+            [name, password_id, _number] => {
+                let (login, role) = self.asker.get()?.login(name)?;
+                (login.id == password_id).then_some(role)
+            }
+            [_link_user, creator, since, _number] => {
+                (self.asker.get()?.administrator_since(creator)? == since.parse::<u64>().ok()?).then_some(bearer.role)
+            }
+            _ if bearer.name == LINK_USER => Some(bearer.role),
+            // The token may come from a node that has not got the new roles yet.
+            _ => {
+                let listed = self.dashboard_users.role(&bearer.name);
+                listed.is_none_or(|listed| listed.includes(bearer.role)).then_some(bearer.role)
+            }
+        }
     }
 
     /// Prevents DNS rebinding. A foreign page could otherwise point its own name at this machine, and have the same
@@ -181,6 +208,7 @@ mod tests {
             dashboard_users: DashboardUsers::none(),
             tokens: Tokens::new(None).unwrap(),
             config: config::Http { hosts: vec!["broker.example.org".into()], ..config::Http::default() },
+            reloaded: Mutex::default(),
             asker: OnceLock::new(),
         }
     }

@@ -9,6 +9,7 @@ mod call;
 mod dashboard_users;
 mod files;
 mod gate;
+mod grant;
 mod history;
 mod keys;
 mod links;
@@ -32,6 +33,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use brokerd_admin::grpc::{ApplyFn, Asker, Dashboard};
 use brokerd_admin::health::Subject;
+use brokerd_admin::internal::LINK_USER;
 use brokerd_base::datadir::Entry;
 use brokerd_base::sockets::{self, Sockets};
 use brokerd_base::time::wall_millis;
@@ -45,9 +47,11 @@ use keys::Keys;
 use links::LoginLinks;
 use listings::Listings;
 use live::LiveFeed;
+use logins::Revocations;
 use node::Node;
 use parking_lot::Mutex;
 use proto::admin::HistoryQuestion;
+use token::SEPARATOR;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -59,7 +63,7 @@ type NodeCell = OnceLock<Arc<Node>>;
 pub struct Http {
     bound: Listen,
     cell: Arc<NodeCell>,
-    gate: Mutex<Option<AccessControl>>,
+    gate: Mutex<Option<(AccessControl, Revocations)>>,
     has_identities: bool,
     tryout: test_client::TestListener,
     directory: PathBuf,
@@ -72,6 +76,7 @@ pub struct Http {
 #[doc(hidden)]
 pub struct BoundApi {
     gate: AccessControl,
+    revocations: Revocations,
     tls: Option<Arc<Service>>,
     listeners: Vec<TcpListener>,
     bound: Listen,
@@ -99,11 +104,13 @@ impl Http {
         let tls = certificate(config)?;
         let (listeners, bound) =
             sockets::std_listeners("http.listen", listen).map_err(|it| unavailable(listen, &it))?;
-        Ok(Some(BoundApi { gate, tls, listeners, bound }))
+        let revocations = Revocations::restore(all, &gate);
+        Ok(Some(BoundApi { gate, revocations, tls, listeners, bound }))
     }
 
     #[doc(hidden)]
-    pub fn open(BoundApi { gate, tls, listeners, bound }: BoundApi, all: &config::Config) -> Result<Self, String> {
+    pub fn open(api: BoundApi, all: &config::Config) -> Result<Self, String> {
+        let BoundApi { gate, revocations, tls, listeners, bound } = api;
         let unavailable = |error| unavailable(bound, &error);
         let (cell, stop) = (Arc::new(NodeCell::new()), CancellationToken::new());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unavailable)?;
@@ -113,7 +120,7 @@ impl Http {
         Ok(Self {
             bound,
             cell,
-            gate: Mutex::new(Some(gate)),
+            gate: Mutex::new(Some((gate, revocations))),
             has_identities: all.auth.identities,
             tryout: test_client::TestListener::new(all),
             directory,
@@ -160,7 +167,7 @@ impl Http {
 
     #[doc(hidden)]
     pub fn reload_keys(&self) -> Result<(), String> {
-        self.cell.get().map_or(Ok(()), |node| read_keys(node.clone()).map(|take| take()))
+        self.cell.get().map_or(Ok(()), |node| read_keys(node, login_config(node)).map(|take| take()))
     }
 
     #[must_use]
@@ -170,7 +177,7 @@ impl Http {
 
     /// Starts to serve the node.
     pub fn serves(&self, asker: Asker, subject: Arc<dyn Subject>, workers: Workers) {
-        if let Some(gate) = self.gate.lock().take() {
+        if let Some((gate, revocations)) = self.gate.lock().take() {
             let _ = gate.asker.set(asker.clone());
             let (links, history, live) = (LoginLinks::default(), History::default(), LiveFeed::default());
             let has_identities = self.has_identities;
@@ -180,6 +187,7 @@ impl Http {
                 has_identities,
                 subject,
                 gate,
+                revocations,
                 links,
                 workers,
                 live,
@@ -205,14 +213,18 @@ pub struct Reloadable {
 }
 
 impl Reloadable {
-    /// Like [`Http::reread`]. The returned function also applies the login sources of `config`.
+    /// Like [`Http::reread`]. The returned function applies the files, the roles and the login sources of `config`.
     ///
     /// # Errors
     /// If keys or users are invalid. Nothing has changed then.
     pub fn prepare(&self, config: &config::Config) -> Result<ApplyFn, String> {
-        let (take, tryout, config) = (read_logins(self.cell.get().cloned())?, self.tryout.clone(), config.clone());
+        let (node, tryout, config) = (self.cell.get().cloned(), self.tryout.clone(), config.clone());
+        let take = node.as_ref().map(|node| read_both(node, &config.http)).transpose()?;
         Ok(Box::new(move || {
-            take();
+            if let Some((node, take)) = node.zip(take) {
+                node.gate.reloaded.lock().clone_from(&config.http);
+                take();
+            }
             tryout.reconfigure(&config);
         }))
     }
@@ -231,10 +243,14 @@ struct DashboardHandle {
 }
 
 impl Dashboard for DashboardHandle {
-    fn link(&self) -> Option<String> {
+    fn link(&self, creator: Option<&str>) -> Option<String> {
         let node = self.node.upgrade()?;
         let scheme = if node.gate.config.tls.is_some() { "https" } else { "http" };
-        Some(format!("{scheme}://{}/#/link/{}", self.address, node.links.create(wall_millis())?))
+        let who = match creator {
+            Some(name) => format!("{LINK_USER}{SEPARATOR}{name}{SEPARATOR}{}", node.asker.administrator_since(name)?),
+            None => LINK_USER.to_owned(),
+        };
+        Some(format!("{scheme}://{}/#/link/{}", self.address, node.links.create(who, wall_millis())?))
     }
     fn history(&self, question: &HistoryQuestion) -> proto::admin::History {
         self.node.upgrade().map(|node| node.history.query(question)).unwrap_or_default()
@@ -250,34 +266,53 @@ impl Dashboard for DashboardHandle {
     }
 }
 
+fn login_config(node: &Node) -> config::Http {
+    node.gate.reloaded.lock().clone()
+}
+
 fn read_logins(node: Option<Arc<Node>>) -> Result<ApplyFn, String> {
     let Some(node) = node else { return Ok(Box::new(|| {})) };
-    let takes = [read_keys(node.clone())?, read_users(node)?];
+    read_both(&node, &login_config(&node))
+}
+
+fn read_both(node: &Arc<Node>, config: &config::Http) -> Result<ApplyFn, String> {
+    let takes = [read_keys(node, config.clone())?, read_users(node, config.clone())?];
     Ok(Box::new(move || takes.into_iter().for_each(|take| take())))
 }
 
 /// One invalid file does not block the other.
 fn reload(node: Option<Arc<Node>>) -> Result<(), String> {
     let Some(node) = node else { return Ok(()) };
-    let [keys, users] = [read_keys(node.clone()), read_users(node)].map(|read| read.map(|take| take()));
+    let [keys, users] = [read_keys, read_users].map(|read| read(&node, login_config(&node)).map(|take| take()));
     keys.and(users)
 }
 
-fn read_keys(node: Arc<Node>) -> Result<ApplyFn, String> {
-    let keys = Keys::load(node.gate.config.api_key_file.as_deref())?;
-    Ok(Box::new(move || *node.gate.keys.write() = keys))
+/// Skips `apply` if a reload has replaced `config` since its files were read.
+fn unless_outdated(node: &Arc<Node>, config: config::Http, apply: impl FnOnce(&Arc<Node>) + Send + 'static) -> ApplyFn {
+    let node = node.clone();
+    Box::new(move || {
+        let current = node.gate.reloaded.lock();
+        if *current == config {
+            apply(&node);
+        }
+    })
 }
 
-fn read_users(node: Arc<Node>) -> Result<ApplyFn, String> {
-    let dashboard_users = DashboardUsers::read(&node.gate.config)?;
-    Ok(Box::new(move || {
+fn read_keys(node: &Arc<Node>, config: config::Http) -> Result<ApplyFn, String> {
+    let keys = Keys::load(config.api_key_file.as_deref())?;
+    Ok(unless_outdated(node, config, |node| *node.gate.keys.write() = keys))
+}
+
+fn read_users(node: &Arc<Node>, config: config::Http) -> Result<ApplyFn, String> {
+    let dashboard_users = DashboardUsers::read(&config)?;
+    Ok(unless_outdated(node, config, |node| {
+        let changed = node.gate.dashboard_users.replace(dashboard_users);
         let now = wall_millis();
-        let others: Vec<_> =
-            node.gate.dashboard_users.replace(dashboard_users).into_iter().map(|name| (name, now)).collect();
+        let others: Vec<_> = changed.into_iter().map(|name| (name, now)).collect();
         if !others.is_empty() {
             // Revoke the logins here at once, and on other nodes in the background.
             others.iter().for_each(|(name, until)| node.gate.tokens.revoke(name, *until));
-            let runtime = node.runtime.clone();
+            let (runtime, node) = (node.runtime.clone(), node.clone());
             runtime.spawn(brokerd_base::boxed(async move { logins::revoke(&node, &others).await }));
         }
     }))

@@ -11,9 +11,16 @@ const TTL_MS: u64 = 60_000;
 /// Limit for unused links. The oldest one is removed.
 const MAX_LINKS: usize = 16;
 
-/// Hashes and expiry times of unused links.
+/// The unused links.
 #[derive(Default)]
-pub(super) struct LoginLinks(Mutex<Vec<(Vec<u8>, u64)>>);
+pub(super) struct LoginLinks(Mutex<Vec<Link>>);
+
+struct Link {
+    hash: Vec<u8>,
+    until: u64,
+    /// What `Tokens::log_in` gets.
+    who: String,
+}
 
 pub(super) fn hash_secret(secret: &str) -> Vec<u8> {
     digest(&SHA256, secret.as_bytes()).as_ref().to_vec()
@@ -21,24 +28,24 @@ pub(super) fn hash_secret(secret: &str) -> Vec<u8> {
 
 impl LoginLinks {
     /// Creates a secret. `None` if the system has no random numbers.
-    pub(super) fn create(&self, now: u64) -> Option<String> {
+    pub(super) fn create(&self, who: String, now: u64) -> Option<String> {
         let mut bytes = [0; 32];
         SystemRandom::new().fill(&mut bytes).ok()?;
         let secret = URL_SAFE_NO_PAD.encode(bytes);
         let mut open = self.0.lock();
-        open.retain(|(_, until)| now < *until);
+        open.retain(|link| now < link.until);
         if open.len() == MAX_LINKS {
             open.remove(0);
         }
-        open.push((hash_secret(&secret), now + TTL_MS));
+        open.push(Link { hash: hash_secret(&secret), until: now + TTL_MS, who });
         Some(secret)
     }
 
-    /// Uses a link. Returns whether it was valid.
-    pub(super) fn redeem(&self, secret: &str, now: u64) -> bool {
+    /// Uses a link. Returns whom it logs in, if it was valid.
+    pub(super) fn redeem(&self, secret: &str, now: u64) -> Option<String> {
         let (proof, mut open) = (hash_secret(secret), self.0.lock());
-        let found = open.iter().position(|(known, until)| *known == proof && now < *until);
-        found.map(|at| open.remove(at)).is_some()
+        let found = open.iter().position(|link| link.hash == proof && now < link.until);
+        found.map(|at| open.remove(at).who)
     }
 }
 
@@ -50,12 +57,14 @@ mod tests {
     #[test]
     fn link_works_once_within_a_minute() {
         let links = LoginLinks::default();
-        let [first, second] = [links.create(0).unwrap(), links.create(0).unwrap()];
-        assert!(!links.redeem("", 1) && !links.redeem(&first[1..], 1));
-        assert!(links.redeem(&first, TTL_MS - 1) && !links.redeem(&first, TTL_MS - 1));
-        assert!(!links.redeem(&second, TTL_MS));
+        let create = || links.create("ann".into(), 0).unwrap();
+        let works = |secret: &str, now| links.redeem(secret, now).is_some_and(|who| who == "ann");
+        let [first, second] = [create(), create()];
+        assert!(!works("", 1) && !works(&first[1..], 1));
+        assert!(works(&first, TTL_MS - 1) && !works(&first, TTL_MS - 1));
+        assert!(!works(&second, TTL_MS));
         for _ in 0..2 * MAX_LINKS {
-            links.create(0).unwrap();
+            create();
         }
         assert_eq!(links.0.lock().len(), MAX_LINKS);
     }

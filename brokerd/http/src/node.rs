@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use brokerd_admin::grpc::{Asker, Parts};
+use brokerd_admin::grpc::{AccessChange, Asker, Parts};
 use brokerd_admin::health::Subject;
 use brokerd_engine::worker::Workers;
 use hyper::StatusCode;
@@ -17,12 +17,14 @@ use tokio::sync::Semaphore;
 use tonic::Code;
 
 use super::answer::ApiError;
+use super::audit;
 use super::call::excerpt;
 use super::gate::AccessControl;
 use super::history::History;
 use super::links::LoginLinks;
 use super::listings::Listings;
 use super::live::LiveFeed;
+use super::logins::Revocations;
 use super::test_client::TestListener;
 
 pub(super) struct Node {
@@ -31,6 +33,7 @@ pub(super) struct Node {
     pub(super) has_identities: bool,
     pub(super) subject: Arc<dyn Subject>,
     pub(super) gate: AccessControl,
+    pub(super) revocations: Revocations,
     pub(super) links: LoginLinks,
     pub(super) workers: Workers,
     pub(super) live: LiveFeed,
@@ -113,7 +116,12 @@ impl Node {
 
     /// Sends a change to this node only, which informs the others. Returns its answer.
     pub(super) async fn command_here(&self, question: Question) -> Result<Option<Reply>, ApiError> {
-        Ok(self.command(question, self.local_target())?.all().await?.pop().map(|(_, reply)| reply))
+        let change = AccessChange::requested(&question);
+        let reply = self.command(question, self.local_target())?.all().await?.pop().map(|(_, reply)| reply);
+        if let Some(done) = change.zip(reply.as_ref()).and_then(|(change, reply)| change.outcome(reply).done) {
+            audit::note_done(done);
+        }
+        Ok(reply)
     }
 
     /// Sends a request that changes something.

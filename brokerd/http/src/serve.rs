@@ -25,11 +25,11 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::{Answer, ApiError};
-use super::audit::PendingAuditEntry;
 use super::call::{self, Call};
 use super::gate::Caller;
+use super::grant::Grant;
 use super::node::Node;
-use super::{NodeCell, api, files, routes, test_client};
+use super::{NodeCell, api, audit, files, routes, test_client};
 
 /// Limit for connections. Further ones are closed at once.
 const MAX_CONNECTIONS: usize = 64;
@@ -131,19 +131,26 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
         Need::Nothing => None,
         _ => Some(authorize(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
     };
+    let grant = caller.clone().map(|caller| Grant::new(node, caller, &head.headers));
     let query = call::parse_query(head.uri.query())?;
     route.check_params(&query)?;
     let body = read_body(body).await?;
+    grant.as_ref().map(Grant::check).transpose()?; // the caller decides when the body ends
     let from = client_ip(from, &head.headers, node.gate.config.behind_proxy);
     let call = Call { parts, query, headers: head.headers, body, caller, from };
-    let pending_audit_entry = PendingAuditEntry::new(route, &call);
-    let mut answer = (route.run)(node, &call).await;
-    if let Some(pending_audit_entry) = pending_audit_entry {
-        pending_audit_entry.record(node, route, &call, head.uri.path(), &answer);
-    } else if let Ok(answer) = &mut answer {
-        api::renew(node, &call, answer);
+    let answer = if audit::is_change(route, &call) {
+        audit::run_change(node.clone(), route, call, head.uri.path().to_owned()).await?
+    } else {
+        let mut answer = (route.run)(node, &call).await?;
+        grant.as_ref().map(Grant::check).transpose()?; // a login that has ended meanwhile must not be renewed
+        api::renew(node, &call, &mut answer);
+        answer
+    };
+    // The caller learns the result of a change even if that has ended its own login. A trial of a rule shows payloads.
+    match grant {
+        Some(grant) if route.method == Method::GET || route.path == "/rule_try" => grant.guard(answer),
+        _ => Ok(answer),
     }
-    answer
 }
 
 pub(super) fn authorize(need: Need, caller: Option<Caller>) -> Result<Caller, ApiError> {

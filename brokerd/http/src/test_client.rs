@@ -14,11 +14,12 @@ use hyper::header::{CONNECTION, HeaderName, UPGRADE};
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
 use super::answer::{Answer, ApiError};
 use super::gate::{AuthMethod, is_same_origin};
+use super::grant::Grant;
 use super::node::Node;
 use super::serve::{authorize, client_ip};
 
@@ -70,10 +71,11 @@ pub(super) async fn open<B>(mut request: Request<B>, from: SocketAddr, node: &Ar
     node.workers.accept(StdSocket::Unix(theirs), connected, None);
     let mut ours = UnixStream::from_std(ours).map_err(failed)?;
     let answer = handshake(&mut ours, key).await.map_err(failed)?;
+    let grant = Grant::new(node, caller, request.headers());
     let upgrade = hyper::upgrade::on(&mut request);
     tokio::spawn(brokerd_base::boxed(async move {
         if let Ok(browser) = upgrade.await {
-            let _ = copy_bidirectional(&mut TokioIo::new(browser), &mut ours).await; // ends when either side closes
+            grant.relay(TokioIo::new(browser), ours).await;
         }
     }));
     Ok(answer)

@@ -20,7 +20,8 @@ pub(super) const SEPARATOR: char = ':';
 pub(super) struct Claims {
     pub(super) name: String,
     /// The name and the number of this login. For a login from the user database, the id of the password is between
-    /// them. Tokens of an earlier release have only the name.
+    /// them, and for the link of an administrator, its name and creation time. Tokens of an earlier release have only
+    /// the name.
     pub(super) login: String,
     pub(super) role: Role,
     /// Milliseconds since 1970.
@@ -37,6 +38,8 @@ pub(super) struct Tokens {
     key: hmac::Key,
     /// When a login, or all logins of a name, were revoked.
     revoked: Mutex<HashMap<String, u64>>,
+    /// When this node last renewed a login. The open streams of a page have only the token with which they began.
+    renewed: Mutex<HashMap<String, u64>>,
 }
 
 impl Tokens {
@@ -50,7 +53,7 @@ impl Tokens {
             None => hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
                 .map_err(|_| "the system provides no random numbers".to_owned())?,
         };
-        Ok(Self { key, revoked: Mutex::default() })
+        Ok(Self { key, revoked: Mutex::default(), renewed: Mutex::default() })
     }
 
     /// The name of the dashboard's cookie. It differs between clusters, because browsers send the cookies of one host
@@ -76,6 +79,19 @@ impl Tokens {
         let said = format!("v1.{}.{}.{since}", URL_SAFE_NO_PAD.encode(login), role.name());
         let tag = URL_SAFE_NO_PAD.encode(hmac::sign(&self.key, said.as_bytes()));
         format!("{said}.{tag}")
+    }
+
+    pub(super) fn renew(&self, login: &str, role: Role, now: u64) -> String {
+        let mut renewed = self.renewed.lock();
+        renewed.retain(|_, since| now < since.saturating_add(TTL_MS));
+        renewed.insert(login.to_owned(), now);
+        self.issue(login, role, now)
+    }
+
+    /// Whether the login of a verified token goes on, with that token or a later one.
+    pub(super) fn is_active(&self, bearer: &Claims, now: u64) -> bool {
+        let since = self.renewed.lock().get(&bearer.login).map_or(bearer.since, |since| bearer.since.max(*since));
+        now < since.saturating_add(TTL_MS) && !self.is_revoked(bearer)
     }
 
     pub(super) fn verify(&self, token: &str, now: u64) -> Result<Claims, BadToken> {
@@ -152,6 +168,17 @@ mod tests {
         assert_eq!(tokens.verify(&token, NOW + 2), Err(BadToken::Expired));
         assert!(tokens.verify(&tokens.log_in("ann", Role::Viewer, NOW + 1).unwrap(), NOW + 2).is_ok());
         assert!(tokens.verify(&tokens.issue("bob", Role::Viewer, NOW), NOW + 2).is_ok());
+    }
+
+    #[test]
+    fn stream_ends_with_its_login_unless_that_is_renewed() {
+        let tokens = Tokens::new(None).unwrap();
+        let bearer = tokens.verify(&tokens.log_in("ann", Role::Viewer, NOW).unwrap(), NOW).unwrap();
+        assert!(tokens.is_active(&bearer, NOW + TTL_MS - 1) && !tokens.is_active(&bearer, NOW + TTL_MS));
+        tokens.renew(&bearer.login, bearer.role, NOW + 9);
+        assert!(tokens.is_active(&bearer, NOW + TTL_MS) && !tokens.is_active(&bearer, NOW + TTL_MS + 9));
+        tokens.revoke("ann", NOW + 10);
+        assert!(!tokens.is_active(&bearer, NOW + 11));
     }
 
     #[test]

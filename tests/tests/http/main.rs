@@ -15,6 +15,7 @@ mod lists;
 mod login;
 mod message_history;
 mod page;
+mod page_logins;
 mod permissions;
 mod publish;
 mod rules;
@@ -23,7 +24,9 @@ mod stored_config;
 mod tenants;
 mod tls;
 mod topic_tree;
+mod viewers;
 mod watch;
+mod withdrawal;
 
 use std::path::PathBuf;
 
@@ -50,7 +53,8 @@ impl Logins {
     fn enable_http(&self, options: NodeOptions) -> NodeOptions {
         let text = |path: PathBuf| path.display().to_string();
         let options = options.set("http.listen", "127.0.0.1:0").set("http.people_file", &text(self.people.passwords()));
-        options.set("http.api_key_file", &text(self.keys.path().into())).set("http.roles", "[\"bob:viewer\"]")
+        let options = options.set("http.api_key_file", &text(self.keys.path().into()));
+        options.set("http.roles", "['anna:administrator', 'bob:viewer']")
     }
 }
 

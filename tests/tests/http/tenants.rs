@@ -64,7 +64,7 @@ async fn change_with_a_tenant_leaves_the_same_name_elsewhere_alone() {
         assert_eq!(api.get(path).await.status, 404, "{path}");
     }
     assert_eq!(credentials("").await, untouched);
-    assert_eq!(api.get("/api/v5/audit?subject=ann").await.json["data"][0]["detail"], "tenant acme");
+    assert_eq!(api.get("/api/v5/audit?subject=ann").await.json["data"][0]["detail"], "tenant acme, user deleted");
     for path in [format!("{USERS}?tenant=a%00b"), format!("{RULES}/clients?tenant=acme")] {
         assert_eq!(api.get(&path).await.code(), "INVALID_PARAMETER", "{path}");
     }

@@ -29,7 +29,7 @@ async fn line(stream: &mut BufReader<TcpStream>) -> String {
 }
 
 /// A packet as browsers send it: in a binary frame with a mask of zeros.
-fn frame(packet: &[u8]) -> Vec<u8> {
+pub(super) fn frame(packet: &[u8]) -> Vec<u8> {
     [&[0x82, 0x80 | u8::try_from(packet.len()).unwrap(), 0, 0, 0, 0], packet].concat()
 }
 
@@ -39,7 +39,7 @@ fn connect(name: &str, password: &str) -> Vec<u8> {
     [&[0x10, u8::try_from(body.len()).unwrap()], &*body].concat()
 }
 
-const UPGRADE: &str = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
+pub(super) const UPGRADE: &str = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Protocol: mqtt\r\n";
 
 #[tokio::test]

@@ -43,6 +43,14 @@ pub(super) async fn handle_login(table: Option<&Identities>, login: LoginOrder) 
     to_answer(done)
 }
 
+/// When this name was added, which tells it from a later one. `None` unless it has the role `administrator` now.
+pub(super) fn administrator_since(table: &Identities, name: &str) -> Option<u64> {
+    let row = table.get(&Key::new(Kind::Admin, name).ok()?)?;
+    let about = row.about.as_ref().filter(|about| Role::parse(&about.role) == Some(Role::Administrator))?;
+    let is_expired = about.until != 0 && about.until <= table.now();
+    (identities::row_exists(&row) && !identities::is_disabled(&row) && !is_expired).then_some(row.made?.hlc)
+}
+
 fn to_answer(done: Result<(String, NodeResults), Refusal>) -> NodeAnswer {
     let answer = match done {
         Ok((token, told)) => wire::Admins { token, nodes: node_results(told), ..Default::default() },

@@ -46,7 +46,7 @@ pub struct NodeInfo {
 }
 
 pub(super) const UNSUPPORTED: &str = "unsupported request of another version";
-const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.0.0.1:18083\" in its configuration, and run `brokerctl conf reload`";
+pub(super) const NO_DASHBOARD: &str = "this node has no dashboard: set http.listen = \"127.0.0.1:18083\" in its configuration, and run `brokerctl conf reload`";
 
 pub struct ThisNode {
     info: NodeInfo,
@@ -319,7 +319,7 @@ impl ThisNode {
             Question::Admins(order) => admins::handle_command(self.identities.as_ref(), order).await,
             Question::Login(order) => admins::handle_login(self.identities.as_ref(), order).await,
             Question::Audit(list) => self.audit_page(&list, None).await,
-            Question::Dashboard(_) => match self.dashboard.get().and_then(|dashboard| dashboard.link()) {
+            Question::Dashboard(_) => match self.dashboard.get().and_then(|dashboard| dashboard.link(None)) {
                 Some(link) => single_page(Answer::Dashboard(link)),
                 None => refusal(NO_DASHBOARD),
             },

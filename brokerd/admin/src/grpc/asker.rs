@@ -36,8 +36,8 @@ pub type Parts = mpsc::Receiver<Result<AskPart, Status>>;
 pub type ApplyFn = Box<dyn FnOnce() + Send>;
 
 pub trait Dashboard: Send + Sync {
-    /// A link that logs its user in.
-    fn link(&self) -> Option<String>;
+    /// A link that logs its user in. If an administrator's token has created it, the login ends with that token.
+    fn link(&self, creator: Option<&str>) -> Option<String>;
     fn history(&self, question: &HistoryQuestion) -> History;
     /// Reads keys and users again. They take effect when the returned function is called.
     ///
@@ -93,6 +93,12 @@ impl Asker {
         let login = self.this.identities.as_ref()?.login(name)?;
         let role = Role::parse(&login.role)?;
         Some((login, role))
+    }
+
+    /// When this name was added. `None` unless it has the role `administrator` now.
+    #[must_use]
+    pub fn administrator_since(&self, name: &str) -> Option<u64> {
+        super::admins::administrator_since(self.this.identities.as_ref()?, name)
     }
 
     /// Whether people can have logins that are valid on all nodes.

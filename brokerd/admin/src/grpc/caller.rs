@@ -45,6 +45,31 @@ impl Principal {
     }
 }
 
+/// The token with which a request began. A request that sends or receives data for a while checks it again.
+#[derive(Clone)]
+pub(super) struct Grant {
+    /// `None` for local callers, whose access never ends.
+    token: Option<(Identities, String)>,
+    role: Role,
+}
+
+impl Grant {
+    pub(super) fn from_request<T>(request: &Request<T>) -> Result<Self, Status> {
+        let found = request.extensions().get::<Self>().cloned();
+        found.ok_or_else(|| Status::unauthenticated("the caller was not authenticated"))
+    }
+
+    pub(super) fn check(&self) -> Result<(), Status> {
+        let Some((admins, token)) = &self.token else { return Ok(()) };
+        if admins.role_of(token).and_then(|(_, role)| Role::parse(&role)) == Some(self.role) {
+            return Ok(());
+        }
+        Err(Status::unauthenticated(
+            "the token has ended, or got another role, during the request: check it with `brokerctl admins list`",
+        ))
+    }
+}
+
 impl CallerAuthenticator {
     pub(super) fn new(token: Option<String>, admins: Option<Identities>) -> Self {
         let uid = rustix::process::geteuid().as_raw();
@@ -61,13 +86,17 @@ impl CallerAuthenticator {
             Caller::User(_) => return None,
             Caller::Remote(from) => from.ip().to_canonical().to_string(),
         };
-        let given = authorization?.strip_prefix(b"Bearer ")?;
-        if self.token.as_ref().is_some_and(|token| constant_time_eq(given, token.as_bytes())) {
+        let given = bearer_token(authorization?)?;
+        if self.token.as_ref().is_some_and(|token| constant_time_eq(given.as_bytes(), token.as_bytes())) {
             return local(&self.user, from);
         }
-        let (name, role) = self.admins.as_ref()?.role_of(std::str::from_utf8(given).ok()?)?;
+        let (name, role) = self.admins.as_ref()?.role_of(given)?;
         Some(Principal { name, role: Role::parse(&role)?, from, is_local: false })
     }
+}
+
+fn bearer_token(authorization: &[u8]) -> Option<&str> {
+    std::str::from_utf8(authorization).ok()?.strip_prefix("Bearer ")
 }
 
 fn user_name(uid: u32) -> String {
@@ -85,6 +114,8 @@ impl Interceptor for CallerAuthenticator {
         let authorization = request.metadata().get("authorization").map(|value| value.as_bytes());
         let caller = request.extensions().get::<Caller>().copied();
         if let Some(admitted) = caller.and_then(|caller| self.authenticate(caller, authorization)) {
+            let token = authorization.and_then(bearer_token).filter(|_| !admitted.is_local).map(str::to_owned);
+            request.extensions_mut().insert(Grant { token: self.admins.clone().zip(token), role: admitted.role });
             request.extensions_mut().insert(admitted);
             return Ok(request);
         }

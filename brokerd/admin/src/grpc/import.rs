@@ -11,6 +11,7 @@ use brokerd_base::registry::Boxed;
 use proto::admin::{ImportReply, Piece};
 use tonic::{Status, Streaming};
 
+use super::caller::Grant;
 use super::export::contents;
 use super::stored_config::ConfigAccess;
 
@@ -48,6 +49,7 @@ pub(super) async fn import(
     to: &Arc<dyn Import>,
     mut pieces: Streaming<Piece>,
     access: ConfigAccess,
+    grant: &Grant,
 ) -> Result<ImportReply, Status> {
     let spool = to.begin().ok_or_else(|| Status::failed_precondition("another import is running"))?;
     if let Some(why) = to.refusal().await {
@@ -58,12 +60,14 @@ pub(super) async fn import(
     let stalled =
         |_| Status::aborted(format!("the upload has stalled for {} s: run the import again", MAX_STALL.as_secs()));
     while let Some(Piece { bytes, .. }) = tokio::time::timeout(MAX_STALL, pieces.message()).await.map_err(stalled)?? {
+        grant.check()?;
         file = run_blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
     }
     run_blocking(move || file.sync_all()).await.map_err(failed)?;
     let path = spool.path.clone();
     let allowed = run_blocking(move || Ok(access.authorize_import(&path))).await.map_err(failed)?;
     allowed.map_err(Status::permission_denied)?;
+    grant.check()?;
     // In a task of its own, so that a caller who hangs up does not leave half an import.
     let to = to.clone();
     let importing = tokio::spawn(brokerd_base::boxed(async move {

@@ -1,6 +1,7 @@
 //! The management API. Answers brokerctl for this node, and for the cluster by asking the other nodes. Makes no
 //! decisions: it asks other modules and converts their answers.
 
+mod access_change;
 mod access_differences;
 mod admins;
 mod alarm_history;
@@ -54,6 +55,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(hidden)]
+pub use access_change::{AccessChange, Outcome};
 pub use answer::{NodeInfo, ThisNode};
 pub use asker::{ApplyFn, Asker, Dashboard, Parts};
 pub use bridges::BridgeControl;

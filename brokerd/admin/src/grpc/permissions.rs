@@ -1,9 +1,6 @@
 //! The permission that each request needs, and the change that the audit log records for it. The match lists every
 //! request, so that a new one cannot be forgotten here.
 
-use std::collections::BTreeSet;
-
-use brokerd_access::auth::tenant_client_id;
 use proto::admin as wire;
 use proto::admin::admin_order::What as AdminWhat;
 use proto::admin::drain_order::What as DrainWhat;
@@ -151,43 +148,14 @@ pub(super) struct AuditDetails {
     pub(super) detail: String,
 }
 
+/// [`super::AccessChange`] has the details of changes of access.
 pub(super) fn audit_details(question: &Question) -> AuditDetails {
     let one = |name: &String| AuditDetails { names: vec![name.clone()], ..AuditDetails::default() };
     match question {
-        Question::Identity(order) => {
-            let groups = order.about.iter().flat_map(|about| &about.groups);
-            AuditDetails { names: order.names.clone(), detail: describe_origin(&order.source, &order.tenant, groups) }
-        }
-        Question::IdentityImport(import) => {
-            let groups = import.rows.iter().filter_map(|row| row.about.as_ref()).flat_map(|about| &about.groups);
-            let names = import.rows.iter().map(|row| row.name.clone()).collect();
-            AuditDetails { names, detail: describe_origin(&import.source, &import.tenant, groups) }
-        }
         Question::Subscribe(order) | Question::Unsubscribe(order) => one(&order.client_id),
-        Question::BanOfTenant(order) if order.kind == "client" => {
-            let names = vec![order.who.clone(), tenant_client_id(&order.tenant, &order.who)];
-            AuditDetails { names, ..AuditDetails::default() }
-        }
-        Question::Ban(order) | Question::BanOfTenant(order) => one(&order.who),
         Question::Trace(order) => one(&order.value),
         _ => AuditDetails::default(),
     }
-}
-
-fn describe_origin<'g>(source: &str, tenant: &str, groups: impl Iterator<Item = &'g String>) -> String {
-    const MAX_LISTED: usize = 5;
-    let groups: BTreeSet<&String> = groups.filter(|name| !name.is_empty()).collect();
-    let mut parts: Vec<String> = groups.iter().take(MAX_LISTED).map(|name| format!("group {name}")).collect();
-    if groups.len() > MAX_LISTED {
-        parts.push(format!("{} more groups", groups.len() - MAX_LISTED));
-    }
-    if !tenant.is_empty() {
-        parts.insert(0, format!("tenant {tenant}"));
-    }
-    if !source.is_empty() {
-        parts.insert(0, source.to_owned());
-    }
-    parts.join(", ")
 }
 
 fn subscription(order: &wire::SubscribeOrder) -> String {
@@ -277,8 +245,9 @@ mod tests {
         };
         let rows = vec![row("a", "pumps"), row("b", "fans"), row("c", "pumps")];
         let import = wire::IdentityImport { rows, source: "file users.csv".into(), ..Default::default() };
-        let AuditDetails { names, detail } = audit_details(&Question::IdentityImport(import));
-        assert_eq!((names.join(" ").as_str(), detail.as_str()), ("a b c", "file users.csv, group fans, group pumps"));
+        let change = crate::grpc::AccessChange::requested(&Question::IdentityImport(import)).unwrap_or_default();
+        assert_eq!(change.names, ["a", "b", "c"]);
+        assert_eq!(change.detail(), "file users.csv, group fans, group pumps");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use proto::admin::{QueryRefusal, QueryRefusals, QueryReply, QueryRequest};
 use tonic::{Request, Response, Status};
 
 use super::answer::ThisNode;
-use super::caller::Principal;
+use super::caller::{Grant, Principal};
 use super::permissions::AuditDetails;
 use super::role::Need;
 use super::service::Service;
@@ -32,7 +32,8 @@ pub(super) fn serves_path(path: &str) -> bool {
 #[tonic::async_trait]
 impl Query for Service {
     async fn ask(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
-        let (who, request) = (Principal::from_request(&request)?, request.into_inner());
+        let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
+        let request = request.into_inner();
         let (need, question) = match &request.question {
             Some(question @ Question::Access(_)) => (Need::Secure, question),
             Some(question @ Question::ClientQueue(page)) if page.with_payloads => (Need::Operate, question),
@@ -74,7 +75,8 @@ impl Query for Service {
         // brokerctl finds the node of a client, so a search for the client's id must not need it.
         let node = if matches!(question, Question::ClientPurge(_)) { "" } else { &request.node };
         let entry = self.pending_audit_entry(&who, change, details, node);
-        let reply = async {
+        let mut reply = async {
+            grant.check()?;
             who.authorize(need)?;
             match question {
                 Question::Units(_) if !request.node.is_empty() => self.ask_node(&request, question).await,
@@ -93,6 +95,13 @@ impl Query for Service {
                 Ok(Some(Answer::ConfigChange(changed))) => changed.problems.first().map(|it| it.text.as_str()),
                 other => other.err().map(Status::message),
             });
+        } else {
+            grant.check()?; // a search takes a while
+        }
+        if let Ok(Some(Answer::Units(units))) = reply.as_mut().map(|reply| &mut reply.get_mut().answer)
+            && !who.role.may(Need::Govern)
+        {
+            brokerd_config::internal::hide_templates(units);
         }
         reply
     }

@@ -49,6 +49,13 @@ impl Role {
         Self::ALL.into_iter().find(|role| role.name() == name)
     }
 
+    /// Whether this role may do all that the other one may.
+    #[must_use]
+    pub fn includes(self, other: Self) -> bool {
+        let needs = [Need::See, Need::Operate, Need::Publish, Need::Secure, Need::Govern];
+        needs.into_iter().all(|need| self.may(need) || !other.may(need))
+    }
+
     #[must_use]
     pub const fn may(self, need: Need) -> bool {
         match need {

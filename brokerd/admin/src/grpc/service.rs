@@ -1,18 +1,26 @@
 //! The gRPC service. Passes requests on.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_cluster::JoinError;
 use proto::admin::admin_server::Admin;
-use proto::admin::{AskPart, AskRequest, ImportReply, JoinReply, JoinRequest, LeaveReply, LeaveRequest, Piece};
+use proto::admin::ask_part::Part;
+use proto::admin::node_answer::Answer;
+use proto::admin::node_question::Question;
+use proto::admin::{
+    AskPart, AskRequest, ImportReply, JoinReply, JoinRequest, LeaveReply, LeaveRequest, Piece, Summary,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answer::ThisNode;
+use super::access_change::AccessChange;
+use super::answer::{NO_DASHBOARD, ThisNode, single_page};
 use super::audit_log::PendingAuditEntry;
-use super::caller::Principal;
+use super::caller::{Grant, Principal};
 use super::fanout::Fanout;
 use super::nodes::Nodes;
 use super::role::Need;
@@ -34,34 +42,46 @@ pub(super) struct Service {
 
 #[tonic::async_trait]
 impl Admin for Service {
-    type AskStream = ReceiverStream<Result<AskPart, Status>>;
+    type AskStream = Pin<Box<dyn Stream<Item = Result<AskPart, Status>> + Send>>;
 
     async fn ask(&self, request: Request<AskRequest>) -> Result<Response<Self::AskStream>, Status> {
-        let (who, request) = (Principal::from_request(&request)?, request.into_inner());
+        let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
+        let request = request.into_inner();
         let question = request.question.as_ref().and_then(|question| question.question.as_ref());
         let (need, change) = question.map_or((Need::See, None), permissions::classify);
         let more = question.filter(|_| change.is_some()).map(permissions::audit_details).unwrap_or_default();
-        let pending_audit_entry = self.pending_audit_entry(&who, change, more, &request.node);
+        let entry = self.pending_audit_entry(&who, change, more, &request.node);
+        let entry = entry.map(|entry| entry.describing(question.and_then(AccessChange::requested)));
         let access = self.this.config_access(&who.name, who.is_local);
         let guarded = question.map_or(Ok(()), |question| access.authorize(question)).map_err(Status::permission_denied);
-        let plan =
-            who.authorize(need).and(guarded).and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
+        // A caller may keep the start of a request open, and send its message much later.
+        let allowed = grant.check().and_then(|()| who.authorize(need)).and(guarded);
+        if matches!(question, Some(Question::Dashboard(_))) && !who.is_local {
+            let parts = allowed.and_then(|()| self.login_link(&who, &request.node));
+            entry.into_iter().for_each(|entry| entry.record_result(parts.as_ref().err().map(Status::message)));
+            return Ok(Response::new(Box::pin(tokio_stream::iter(parts?.map(Ok)))));
+        }
+        let plan = allowed.and_then(|()| Fanout::new(self.this.clone(), self.nodes.clone(), request));
         let (parts_tx, parts_rx) = mpsc::channel(BUFFERED_PAGES);
-        match (plan, pending_audit_entry) {
-            // Ends after the summary, or when the caller disconnects.
-            (Ok(plan), None) => drop(tokio::spawn(brokerd_base::boxed(plan.run(parts_tx)))),
-            (Ok(plan), Some(pending_audit_entry)) => {
+        let parts = ReceiverStream::new(parts_rx);
+        match (plan, entry) {
+            // Ends after the summary, when the caller disconnects, or with the first error.
+            (Ok(plan), None) => {
+                tokio::spawn(brokerd_base::boxed(plan.run(parts_tx)));
+                Ok(Response::new(Box::pin(parts.map(move |part| grant.check().and(part)))))
+            }
+            // The caller learns the result even if the change has ended its own token.
+            (Ok(plan), Some(entry)) => {
                 let (answers_tx, answers) = mpsc::channel(BUFFERED_PAGES);
                 tokio::spawn(brokerd_base::boxed(plan.run(answers_tx)));
-                tokio::spawn(brokerd_base::boxed(pending_audit_entry.forward_answers(answers, parts_tx)));
+                tokio::spawn(brokerd_base::boxed(entry.forward_answers(answers, parts_tx)));
+                Ok(Response::new(Box::pin(parts)))
             }
-            (Err(status), None) => return Err(status),
-            (Err(status), Some(pending_audit_entry)) => {
-                pending_audit_entry.record_result(Some(status.message()));
-                return Err(status);
+            (Err(status), entry) => {
+                entry.into_iter().for_each(|entry| entry.record_result(Some(status.message())));
+                Err(status)
             }
         }
-        Ok(Response::new(ReceiverStream::new(parts_rx)))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
@@ -71,11 +91,11 @@ impl Admin for Service {
 
     async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
         let change = ("data import", String::new());
-        let who = Principal::from_request(&request)?;
+        let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
         let access = self.this.config_access(&who.name, who.is_local);
         self.run_audited(request, change, |pieces| async {
             let to = self.this.import().ok_or_else(|| Status::failed_precondition("this node has no store"))?;
-            import::import(to, pieces, access).await
+            import::import(to, pieces, access, &grant).await
         })
         .await
     }
@@ -97,6 +117,18 @@ impl Service {
         Some(PendingAuditEntry::new(self.this.audit.clone()?, who, change?, more, node))
     }
 
+    /// A link whose login ends with the caller's token. Other nodes are not asked, because they do not know the caller.
+    fn login_link(&self, who: &Principal, node: &str) -> Result<[AskPart; 2], Status> {
+        let name = self.this.name();
+        if !node.is_empty() && node != name {
+            return Err(Status::failed_precondition(format!("only `{node}` can create its login link: connect to it")));
+        }
+        let link = self.this.dashboard.get().and_then(|dashboard| dashboard.link(Some(&who.name)));
+        let answer = Answer::Dashboard(link.ok_or_else(|| Status::failed_precondition(NO_DASHBOARD))?);
+        let parts = [Part::Answer(single_page(answer)), Part::Summary(Summary::default())];
+        Ok(parts.map(|part| AskPart { node: name.to_owned(), part: Some(part) }))
+    }
+
     /// Executes and records a request that only administrators may make.
     async fn run_audited<Q, A, F: Future<Output = Result<A, Status>>>(
         &self,
@@ -107,7 +139,8 @@ impl Service {
         let who = Principal::from_request(&request)?;
         let pending_audit_entry =
             self.pending_audit_entry(&who, Some(change), permissions::AuditDetails::default(), "");
-        let done = match who.authorize(Need::Govern) {
+        let done = match Grant::from_request(&request).and_then(|grant| grant.check()).and(who.authorize(Need::Govern))
+        {
             Ok(()) => change_it(request.into_inner()).await,
             Err(status) => Err(status),
         };

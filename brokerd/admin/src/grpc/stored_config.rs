@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use brokerd_access::identities::{Identities, settings};
 use brokerd_base::registry::Boxed;
+use brokerd_config::internal::TENANT_PREFIX;
 use brokerd_config::{Running, printable};
 use proto::admin::admin_order::What;
 use proto::admin::query_edit::Action;
@@ -125,5 +126,9 @@ pub(super) fn audited_change(change: &QueryConfigChange) -> Option<(Change, Audi
         _ => "conf set",
     };
     let names: Vec<String> = change.edits.iter().map(|edit| edit.key.clone()).collect();
-    Some(((action, summarize(names.iter())), AuditDetails { names, detail: String::new() }))
+    let subject = summarize(names.iter());
+    // A search finds the only key by the subject, so the name is free for the tenant.
+    let tenant = subject.strip_prefix(TENANT_PREFIX).filter(|_| names.len() == 1);
+    let names = tenant.map_or(names, |tenant| vec![tenant.to_owned()]);
+    Some(((action, subject), AuditDetails { names, detail: String::new() }))
 }

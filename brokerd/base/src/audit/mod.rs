@@ -22,6 +22,8 @@ use crate::metrics::Metrics;
 const QUEUE_CAPACITY: usize = 1024;
 /// The longest text, in characters. Names can have 64 KiB.
 const MAX_LENGTH: usize = 300;
+/// The longest detail, in characters. It can list the rules of a group.
+const MAX_DETAIL_LENGTH: usize = 4000;
 /// A page of the log can hold such a line, even with JSON escapes.
 const NAME_BYTES_PER_LINE: usize = 16 << 10;
 /// How long a reader waits for earlier changes to be written.
@@ -42,7 +44,7 @@ pub struct Change {
     pub action: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub subject: String,
-    /// Details, such as the file with the names, or the groups that they were given.
+    /// What the subject has become, and its tenant.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub detail: String,
     /// The names that were changed, unless `subject` is the only one.
@@ -88,7 +90,8 @@ impl Audit {
 
     pub fn note(&self, mut change: Change) {
         let Change { who, action, subject, detail, names, failure, .. } = &mut change;
-        [who, action, subject, detail, failure].into_iter().chain(names).for_each(truncate);
+        [who, action, subject, failure].into_iter().chain(names).for_each(|text| truncate(text, MAX_LENGTH));
+        truncate(detail, MAX_DETAIL_LENGTH);
         if change.names.len() == 1 && change.names.first() == Some(&change.subject) {
             change.names.clear();
         }
@@ -140,8 +143,8 @@ impl Audit {
     }
 }
 
-fn truncate(text: &mut String) {
-    if let Some((end, _)) = text.char_indices().nth(MAX_LENGTH) {
+fn truncate(text: &mut String, length: usize) {
+    if let Some((end, _)) = text.char_indices().nth(length) {
         text.truncate(end);
         text.push_str("..");
     }

@@ -52,7 +52,7 @@ struct Row<'a> {
     http_method: Option<String>,
     duration_ms: u64,
     args: Vec<&'a str>,
-    /// The file or the groups in a change of users.
+    /// What the subject has become, and its tenant.
     detail: &'a str,
     failure: &'a str,
     http_request: Value,

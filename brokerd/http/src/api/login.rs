@@ -1,18 +1,17 @@
 //! Login and logout.
 
 use brokerd_admin::grpc::Role;
-use brokerd_admin::internal::LINK_USER;
 use brokerd_base::time::wall_millis;
 use hyper::header::{HeaderValue, SET_COOKIE};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::answer::{self, Answer, ApiError};
+use crate::answer::{self, Answer, ApiError, ChangedNames};
 use crate::call::Call;
 use crate::gate::{AuthMethod, is_same_origin};
 use crate::logins;
 use crate::node::Node;
-use crate::token::TTL_MS;
+use crate::token::{SEPARATOR, TTL_MS};
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "an object with `username` and `password`")]
@@ -34,8 +33,8 @@ pub(super) async fn log_in(node: &Node, call: &Call) -> Result<Answer, ApiError>
             let (who, role) = people.log_in(&username, &password, call.from, wall_millis(), table).await?;
             start_login(node, call, &who, role)
         }
-        Login::Link { link } if node.links.redeem(&link, wall_millis()) => {
-            start_login(node, call, LINK_USER, Role::Administrator)
+        Login::Link { link } if let Some(who) = node.links.redeem(&link, wall_millis()) => {
+            start_login(node, call, &who, Role::Administrator)
         }
         Login::Link { .. } => {
             let why = "this link has expired or was already used: create a new one with `brokerctl dashboard`";
@@ -59,6 +58,8 @@ fn start_login(node: &Node, call: &Call, who: &str, role: Role) -> Result<Answer
         "version": env!("CARGO_PKG_VERSION"),
         "license": { "edition": "opensource" },
     }));
+    // The audit log must not take the name from the body, which can have further fields.
+    answer.extensions_mut().insert(ChangedNames(who.split(SEPARATOR).take(1).map(str::to_owned).collect()));
     // Set no cookie for scripts. A script with a cookie jar would be authenticated unintentionally.
     if is_same_origin(&call.headers) {
         node.gate.check_host(&call.headers)?;
@@ -73,7 +74,7 @@ pub(crate) fn renew(node: &Node, call: &Call, answer: &mut Answer) {
     let with_cookie = call.caller.as_ref().filter(|it| it.auth_method == AuthMethod::Cookie);
     let old = with_cookie.filter(|it| now.saturating_sub(it.since) > TTL_MS / 4);
     if let Some(caller) = old {
-        let token = node.gate.tokens.issue(&caller.login, caller.role, now.max(caller.since));
+        let token = node.gate.tokens.renew(&caller.login, caller.role, now.max(caller.since));
         set_cookie(node, call, answer, &token, TTL_MS / 1000);
     }
 }

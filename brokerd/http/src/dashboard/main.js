@@ -1,7 +1,7 @@
 // @ts-check
 // Which view is shown, who looks on, and the stream of looks while somebody does.
 import * as access from './access.js';
-import { call, get } from './api.js';
+import { call, get, Refused } from './api.js';
 import * as client from './client.js';
 import * as clients from './clients.js';
 import { h } from './dom.js';
@@ -18,6 +18,11 @@ import * as watching from './watch.js';
 const at = (id) => /** @type {E} */ (document.getElementById(id));
 const main = at('main');
 
+/** In `localStorage` from a click on Log out until the node has confirmed it. Only the node can end the cookie. */
+const LOGOUT_PENDING = 'logout-pending';
+const LOGOUT_TIMEOUT = 5000;
+const RETRY_DELAY = 3000;
+
 /** @type {{username: string, role: string} | null} */
 let me = null;
 /** @type {EventSource | null} */
@@ -26,6 +31,8 @@ let stream = null;
 let why = null;
 /** Set when nothing has come for a while. @type {number} */
 let silence = 0;
+let isCheckingLogin = false;
+let isLeaving = false;
 
 const isNow = () => !location.hash || location.hash.startsWith('#/now');
 
@@ -48,7 +55,7 @@ function looked(event) {
 
 /** One stream, and none while nobody can see the page. */
 function watch() {
-  const isWanted = me !== null && !document.hidden;
+  const isWanted = me !== null && me.role !== 'publisher' && !document.hidden;
   if (!isWanted) {
     stream?.close();
     stream = null;
@@ -58,9 +65,10 @@ function watch() {
   if (stream && stream.readyState !== EventSource.CLOSED) return;
   stream = new EventSource('/api/v5/live');
   stream.onmessage = looked;
-  // A refusal ends it for good: it may be that the login is over.
+  // The node closes the stream when the login ends. After a refusal, the browser does not try again.
   stream.onerror = () => {
-    if (stream?.readyState === EventSource.CLOSED) setTimeout(begin, 3000);
+    checkLogin();
+    if (stream?.readyState === EventSource.CLOSED) setTimeout(watch, RETRY_DELAY);
   };
   clearTimeout(silence);
   silence = setTimeout(lost, 8000);
@@ -68,6 +76,10 @@ function watch() {
 
 function show() {
   if (!me) return;
+  if (me.role === 'publisher') {
+    main.replaceChildren(h('h1', null, 'Nothing to show'), h('p', null, 'The role publisher can only publish messages, through the HTTP API.'));
+    return;
+  }
   const [path, query] = location.hash.replace(/^#\/?/, '').split('?');
   const [view, part] = path.split('/');
   for (const link of at('views').querySelectorAll('a')) {
@@ -92,6 +104,59 @@ function show() {
   }
 }
 
+/** Null if nobody is logged in. Throws if the node does not answer. @returns {Promise<typeof me>} */
+async function currentUser() {
+  try {
+    return await get('/login');
+  } catch (error) {
+    if (error instanceof Refused && error.status === 401) return null;
+    throw error;
+  }
+}
+
+/**
+ * Stops all streams, and empties the page. The views keep data in their modules, so a reload must follow.
+ * @returns {HTMLElement} It replaces `main`, so that a late answer to a view cannot appear.
+ */
+function clearPage() {
+  isLeaving = true;
+  me = null;
+  watch();
+  watching.leave();
+  at('views').hidden = at('who').hidden = true;
+  at('name').textContent = '';
+  for (const rest of document.querySelectorAll('dialog, #lost')) rest.remove();
+  const empty = h('main', { id: 'main', tabindex: '-1' });
+  main.replaceWith(empty);
+  return empty;
+}
+
+/** Starts afresh if the login has ended, or has another user or role. */
+async function checkLogin() {
+  if (!me || isCheckingLogin) return;
+  isCheckingLogin = true;
+  const current = await currentUser().catch(() => me);
+  isCheckingLogin = false;
+  if (!me || (current?.username === me.username && current.role === me.role)) return;
+  clearPage();
+  location.reload();
+}
+
+/** Repeats the request until the node answers it. */
+async function finishLogout() {
+  if (isLeaving) return;
+  const empty = clearPage();
+  empty.append(h('p', { class: 'note', role: 'status' }, 'Logging out…'));
+  while (localStorage.getItem(LOGOUT_PENDING)) {
+    const answer = await fetch('/api/v5/logout', { method: 'POST', signal: AbortSignal.timeout(LOGOUT_TIMEOUT) }).catch(() => null);
+    if (answer && answer.status < 500) break;
+    empty.replaceChildren(h('p', { class: 'problem', role: 'alert' }, 'You are not logged out yet, because this node does not answer. This page keeps trying, also when it is opened again. The login expires within an hour.'));
+    await new Promise((resolve) => { setTimeout(resolve, RETRY_DELAY); });
+  }
+  localStorage.removeItem(LOGOUT_PENDING);
+  location.reload();
+}
+
 async function begin() {
   const link = location.hash.match(/^#\/link\/(.+)$/);
   if (link) {
@@ -100,11 +165,16 @@ async function begin() {
     await call('POST', '/login', { link: link[1] }).catch((error) => { why = error; });
   }
   try {
-    me = await get('/login');
-  } catch {
-    me = null;
+    me = await currentUser();
+  } catch (error) {
+    // A login form would claim that nobody is logged in.
+    main.replaceChildren(clients.problem(error));
+    setTimeout(begin, RETRY_DELAY);
+    return;
   }
-  at('views').hidden = at('who').hidden = me === null;
+  if (isLeaving) return;
+  at('who').hidden = me === null;
+  at('views').hidden = me === null || me.role === 'publisher';
   at('name').textContent = me?.username ?? '';
   watch();
   if (me) {
@@ -124,12 +194,15 @@ function theme() {
 const chosen = localStorage.getItem('theme');
 if (chosen) document.documentElement.dataset.theme = chosen;
 at('theme').addEventListener('click', theme);
-at('leave').addEventListener('click', async () => {
-  await call('POST', '/logout').catch(() => null);
-  begin();
+at('leave').addEventListener('click', () => {
+  localStorage.setItem(LOGOUT_PENDING, 'true');
+  finishLogout();
 });
+// From another tab, which has the same login.
+addEventListener('storage', (event) => { if (event.key === LOGOUT_PENDING && event.newValue) finishLogout(); });
 main.addEventListener('click', (event) => { if (isNow()) now.clicked(event, main); });
 addEventListener('hashchange', () => { show(); main.focus({ preventScroll: true }); });
-addEventListener('loggedout', () => { if (me) begin(); });
-document.addEventListener('visibilitychange', watch);
-begin();
+addEventListener('loggedout', checkLogin);
+document.addEventListener('visibilitychange', () => { watch(); checkLogin(); });
+if (localStorage.getItem(LOGOUT_PENDING)) finishLogout();
+else begin();

@@ -17,10 +17,14 @@ let client = null;
 
 /** Nothing goes on that nobody sees. */
 export function leave() {
+  const own = client;
   stream?.close();
-  client?.close();
   stream = client = null;
+  own?.close();
 }
+
+/** The node closes a trace and a client when their login ends. A hidden page has no other stream that would notice. */
+const checkLogin = () => dispatchEvent(new Event('loggedout'));
 
 /** @typedef {Record<string, string | number | boolean>} Line */
 
@@ -81,6 +85,7 @@ function trace(query) {
     own.onerror = async () => {
       own.close();
       if (stream !== own) return;
+      checkLogin();
       const answer = await fetch(`/api/v5/trace?${wanted}`, { signal: AbortSignal.timeout(3000) }).catch(() => null);
       const said = answer && !answer.ok ? await answer.json().catch(() => null) : null;
       answer?.body?.cancel().catch(() => null);
@@ -116,7 +121,7 @@ function tryout() {
     client?.close();
     const own = new Client({ user: String(given.get('user')), password: String(given.get('secret')), id },
       ({ topic, payload, qos, retain }) => say(h('strong', null, 'received '), foreign(topic), ' ', foreign(new TextDecoder().decode(payload)), h('span', { class: 'small' }, ` QoS ${qos}${retain ? ', retained' : ''}`)),
-      (why) => { if (client === own) { client = null; rest.setAttribute('disabled', ''); told.replaceChildren(h('p', null, `Not connected: ${why}.`)); } });
+      (why) => { if (client === own) { client = null; checkLogin(); rest.setAttribute('disabled', ''); told.replaceChildren(h('p', null, `Not connected: ${why}.`)); } });
     client = own;
     const why = refusal(await own.connected);
     if (client !== own) return;
