@@ -12,8 +12,10 @@ const ofAdministrator = /north-node|pump-7|anna/;
 /** Returns a function that tells whether the node still accepts the cookie. */
 async function logInAnna(page) {
   await logIn(page, 'anna');
-  await see(page, 'north-node');
+  await go(page, '#/clients');
   await see(page, 'pump-7');
+  await go(page, '#/now');
+  await see(page, 'north-node');
   const [{ name, value }] = await context.cookies();
   return async () => (await fetch(`http://${address}/api/v5/login`, { headers: { cookie: `${name}=${value}` } })).ok;
 }

@@ -49,5 +49,8 @@ fn alarm(silent: &FailingSource) -> AlarmCause {
         Some(section) => format!("{show} {section}"),
         None => command_with_name(if place.contains("://") { "curl -i" } else { "ls -l" }, place, show),
     };
-    AlarmCause::warning(name, place, what, next)
+    // URLs are shown without their paths, and one server may have both the keys and the login service.
+    let is_key_service = *key == "auth.jwt.keys" && place.contains("://");
+    let subject = if is_key_service { format!("keys at {place}") } else { place.clone() };
+    AlarmCause::warning(name, &subject, what, next)
 }

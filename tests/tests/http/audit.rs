@@ -138,7 +138,7 @@ async fn search(node: &Node, name: &str) -> Vec<String> {
 async fn changes_by_http_and_by_brokerctl_read_alike() {
     let (node, _doors) = with_identities().await;
     let (ctl, rules) = (node.ctl(), tempfile::NamedTempFile::new().unwrap());
-    std::fs::write(&rules, "deny all publish a\nallow all all b\n").unwrap();
+    std::fs::write(&rules, "deny all publish \"a\"\nallow all all \"b\"\n").unwrap();
     let run = async |command: &str| ctl.run(&Vec::from_iter(command.split(' ').chain(["--tenant", "acme"]))).await.ok();
     run(&format!("groups set pumps {}", rules.path().display())).await;
     run("users add ann --group pumps").await;
@@ -187,7 +187,8 @@ async fn changes_by_http_and_by_brokerctl_read_alike() {
         assert_eq!(search(&node, user).await, expected.map(|effect| format!("tenant acme, {effect}")), "{user}");
     }
     for group in ["pumps", "fans"] {
-        assert_eq!(search(&node, group).await, ["tenant acme, group set, rules: deny all publish a; allow all all b"]);
+        let expected = r#"tenant acme, group set, rules: deny all publish "a"; allow all all "b""#;
+        assert_eq!(search(&node, group).await, [expected]);
     }
     let log = ctl.run(&["audit", "list"]).await.ok().to_string();
     assert!(log.contains(id) && !log.contains(rotated["password"].as_str().unwrap()), "{log}");
@@ -208,7 +209,7 @@ async fn entries_of_administrators_have_the_role_and_the_true_name() {
         "added with a token, role viewer, enabled, never expires",
         "role viewer, disabled, never expires",
         "role operator, enabled, never expires",
-        "FAILED ",
+        "FAILED ci king",
     ];
     assert_eq!(search(&node, "ci").await, expected);
     node.ctl().run(&["admins", "add", "eve", "hunter2"]).await.ok();

@@ -25,7 +25,6 @@ async fn logout_is_completed_and_leaves_nothing_in_browser() {
     let logins = Logins::new();
     let options = logins.enable_http(NodeOptions::single("north-node"));
     let node = Node::start(options.set("http.roles", "['anna:administrator', 'bob:publisher']")).await;
-    let mut device = Raw::connect(node.mqtt(), &Connect::v5("pump-7")).await;
-    device.publish("t", b"x", 1).await;
+    let _device = Raw::connect(node.mqtt(), &Connect::v5("pump-7")).await;
     tests::npm::run_browser("logout.mjs", &[&node.http().to_string()]).await;
 }
