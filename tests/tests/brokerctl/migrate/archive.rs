@@ -17,12 +17,12 @@ use super::{
     shell, start, written_config,
 };
 
-const MIGRATE: &str = "brokerctl -o json migrate emqx export.tar.gz --complete --to new";
-const IMPORT: &str = "brokerctl -o json users import export.tar.gz";
+pub(super) const MIGRATE: &str = "brokerctl -o json migrate emqx export.tar.gz --complete --to new";
+pub(super) const IMPORT: &str = "brokerctl -o json users import export.tar.gz";
 const BANNED: u8 = 0x8a;
-const AUTHENTICATION: &str = "authentication = [{mechanism = password_based, backend = built_in_database,
+pub(super) const AUTHENTICATION: &str = "authentication = [{mechanism = password_based, backend = built_in_database,
   password_hash_algorithm {name = sha256, salt_position = suffix}}]\n";
-const AUTHORIZATION: &str = r##"authorization {no_match = deny, sources = [{type = built_in_database}, {type = file,
+pub(super) const AUTHORIZATION: &str = r##"authorization {no_match = deny, sources = [{type = built_in_database}, {type = file,
   rules = """~
     {allow, all, publish, ["open/#"]}.
   ~"""}]}"##;
@@ -48,7 +48,7 @@ fn user(chain: &str, name: &str, is_superuser: bool) -> String {
     format!(r#"{{{{'{chain}', {name}}}, <<"{hash}">>, <<"salt">>, {is_superuser}}}"#)
 }
 
-fn users() -> String {
+pub(super) fn users() -> String {
     let global =
         ["ann", "bob", "eve", "root"].map(|name| user("mqtt:global", &format!("<<\"{name}\">>"), name == "root"));
     format!("{{emqx_authn_mnesia, [{}, {}]}}", global.join(", "), user("tcp:internal", "<<\"insider\">>", false))
@@ -59,7 +59,7 @@ async fn export(config: &str, tables: &str) -> TempDir {
     export_from("5.8.9", config, tables).await
 }
 
-async fn export_from(release: &str, config: &str, tables: &str) -> TempDir {
+pub(super) async fn export_from(release: &str, config: &str, tables: &str) -> TempDir {
     let (script, tables) = (include_str!("export.escript"), format!("[{tables}]."));
     let dir = directory(&[("cluster.hocon", config), ("export.escript", script), ("tables", &tables)]);
     let written = shell(dir.path(), &format!("escript export.escript tables export.tar.gz {release}")).await;
@@ -151,7 +151,7 @@ async fn ban_of_an_address_makes_unknown_proxies_matter() {
 }
 
 /// Starts a node with the user database, and nothing of the archive.
-async fn start_empty(dir: &Path, address: SocketAddr) -> impl Sized {
+pub(super) async fn start_empty(dir: &Path, address: SocketAddr) -> impl Sized {
     std::fs::create_dir(dir.join("new")).unwrap();
     let config = format!("[listeners.tcp.default]\nbind = \"{address}\"\n[auth]\nidentities = true\n");
     std::fs::write(dir.join("new/brokerd.toml"), config).unwrap();

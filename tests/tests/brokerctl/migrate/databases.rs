@@ -59,6 +59,17 @@ async fn hash_in_upper_case_matches_only_if_it_does_in_emqx() {
 }
 
 #[tokio::test]
+async fn migrated_query_accepts_one_spelling_of_a_name() {
+    let (server, address) = (start_database(), ports::free());
+    let dir = migrate(&server, address, 5).await;
+    let _brokerd = start(dir.path()).await;
+    for (name, is_accepted) in [("ann", true), ("ANN", false)] {
+        let (_, answer) = Raw::try_connect(address, &Connect::v5(name).login(name, "abc")).await;
+        assert_eq!(answer.code == 0, is_accepted, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn rule_that_emqx_does_not_apply_allows_nothing() {
     let (server, address) = (start_database(), ports::free());
     let dir = migrate(&server, address, 5).await;

@@ -53,8 +53,7 @@ async fn variable_of_compose_is_named_where_it_matters() {
                      EMQX_MQTT__MAX_INFLIGHT: ${INFLIGHT:-10}";
     let dir = directory(&[("etc/emqx.conf", "mqtt {}"), ("etc/acl.conf", ALLOW_ALL), ("v", variables)]);
     let migrated = shell(dir.path(), &format!("{MIGRATE} --env v")).await;
-    let notes = migrated.json["notes"].as_array().unwrap().iter();
-    let lines: Vec<_> = notes.filter(|it| it.to_string().contains("compose config")).map(|it| &it["line"]).collect();
+    let lines = Vec::from_iter(migrated.json["lost"].as_array().unwrap().iter().map(|it| &it["line"]));
     assert_eq!((migrated.code, lines), (8, vec![&json!(2)]), "{migrated:?}");
 }
 
@@ -88,7 +87,7 @@ async fn external_variables_close_the_listeners() {
         ("services:\n  a:\n    extends: {file: b.yml, service: b}", Some(3)),
         ("services:\n  a:\n    image: emqx\n    ports: !override []", Some(4)),
         ("services:\n  a:\n    image: emqx\n    ports: 1883", Some(4)),
-        ("data:\n  emqx.env: |\n    EMQX_NAME=a\n      b", Some(3)),
+        ("data:\n  emqx.env: |\n    EMQX_NAME=a\n      b", Some(2)),
         ("data:\n  EMQX_NAME: a\n    b", None),
         ("services:\n  a:\n    environment:\n    - EMQX_NAME=a\n      b", None),
         ("services:\n  a:\n    environment:\n    - >-\n      EMQX_NAME=a\n      b", None),
@@ -103,7 +102,12 @@ async fn external_variables_close_the_listeners() {
         ("valuesFrom:\n- name: a\nvalues:\n  emqxConfig:\n    EMQX_NAME: x", Some(1)),
         ("services:\n  a:\n    image: emqx\n    environment:\n      EMQX_NAME: x\nx-a:\n  EMQX_HOST: y", None),
         ("envFrom:\n- secretRef:\n    name: s", Some(1)),
-        ("x-a: &a\n  EMQX_NAME: x", Some(1)),
+        ("x-a: &a\n  env_file: x\nservices:\n  a:\n    <<: *a", Some(2)),
+        ("include: [more.yaml]\nservices:\n  a:\n    image: emqx", Some(1)),
+        ("services:\n  a:\n    environment:\n    - ${SETTING}", Some(4)),
+        ("services:\n  a:\n\timage: emqx", Some(3)),
+        ("env:\n- name: EMQX_MQTT__MAX_INFLIGHT\n  value: '1'", Some(2)),
+        ("emqxConfig:\n  EMQX_AUTHORIZATION__NO_MATCH: '{{ .Values.a }}'", Some(2)),
         ("services:\n  a:\n    environment:\n      <<: *common\n      EMQX_NAME: x", Some(4)),
         ("[Service]\nEnvironmentFile=/etc/default/emqx", Some(2)),
         ("EMQX_NAME=x\n. ./more.env", Some(2)),

@@ -3,6 +3,7 @@
 mod archive;
 mod backends;
 mod bridges;
+mod compose_values;
 mod containers;
 mod database_rules;
 mod databases;
@@ -12,6 +13,7 @@ mod integration;
 mod mosquitto;
 mod mountpoints;
 mod mounts;
+mod namespaces;
 mod properties;
 mod proxies;
 mod releases;

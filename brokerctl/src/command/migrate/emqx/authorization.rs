@@ -229,9 +229,9 @@ fn database_source<'n>(place: &'n Location, files: RuleFiles<'_>) -> Source<'n> 
                    the export with all tables, or name a file of its rules with --database-rules";
         return Source::Rules(place, Err(Remark::at(place, why)));
     }
-    if archive.has_other_rules && files.may_lack_namespaces {
+    if archive.has_namespace_rules && files.may_lack_namespaces {
         let why = "namespaces have their own rules, which are not migrated. brokerd denies what the built-in database \
-                   decides. See \"Namespaces\" in docs/reference/emqx.md";
+                   decides. See \"Rules of namespaces\" in docs/reference/emqx.md";
         return Source::Rules(place, Err(Remark::at(place, why)));
     }
     archive.rule_terms().map_or(Source::Imported(place), |terms| Source::Rules(place, Ok(terms)))

@@ -1,32 +1,27 @@
-//! Reads the ports and the mounts that Compose files give to EMQX.
+//! Finds EMQX among the services of Compose files, with its ports and mounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::super::paths::Mounts;
-use super::super::report::{Location, Remark};
-use super::deployment::{broker_services, with_defaults};
-use super::images::{is_emqx, is_official};
-use super::main_file::{Supplier, is_own_command};
-use super::mounts::{self, Declared, Definitions, Section, ServiceMounts};
+use super::super::report::Remark;
+use super::compose_service::{REMEDY, Service, add_removal, add_removals};
+use super::env_file::{EnvFile, Format};
+use super::images::{self, is_emqx};
+use super::interpolation::{to_json, with_defaults};
+use super::main_file::Supplier;
+use super::mounts::{self, Definitions, Section, ServiceMounts};
 use super::published_ports::{ALL, Ports, parse_address, publish, published_by_both};
-use super::yaml::yaml_entry;
-use super::{compose_files, kubernetes};
+use super::releases::Releases;
+use super::variables::{OTHER_SOURCE, Variables};
+use super::yaml::{Invalid, Yaml};
+use super::{compose_files, kubernetes, manifest};
 
+const MAX_SERVICES: usize = 1000;
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
-/// The beginnings of the other keys that run nothing in the container, or that `deployment` checks. Any further key may
-/// change the settings, as `post_start` and `develop` do.
-const PASSIVE_KEYS: &str = "annotations attach blkio_config cap_ cgroup container_name cpu depends_on deploy device dns \
-    domainname env_file environment expose extends external_links extra_hosts group_add healthcheck hostname init ipc \
-    isolation label links log mac_address mem oom_ pid platform pre_stop privileged pull_ read_only restart runtime scale \
-    security_opt shm_size stdin_open stop_ storage_opt sysctls tmpfs tty ulimits user uts volume working_dir x-";
-const UNREADABLE: &str = "this is not valid in a Compose file, so the published ports are not known. Correct it, or give \
-                          the output of `docker compose config` in --env";
 
 /// What the Compose files say about the container of EMQX.
 #[derive(Default)]
@@ -36,68 +31,50 @@ pub(super) struct Container {
     pub(super) mounts: Mounts,
     pub(super) supplier: Supplier,
     /// Why settings may be missing.
-    gaps: Vec<Remark>,
+    pub(super) gaps: Vec<Remark>,
 }
 
-#[derive(Default, Deserialize)]
-struct ComposeFile {
-    services: BTreeMap<String, Option<Service>>,
-    networks: Option<BTreeMap<String, Value>>,
-    volumes: Option<Section>,
-    configs: Option<Section>,
-    secrets: Option<Section>,
-}
-
-#[derive(Deserialize)]
-struct Service {
-    image: Option<String>,
-    build: Option<IgnoredAny>,
-    #[serde(default)]
-    entrypoint: Value,
-    #[serde(default)]
-    command: Value,
-    network_mode: Option<String>,
-    /// A list of names, or a mapping with them as keys.
-    networks: Option<Value>,
-    ports: Option<Vec<Value>>,
-    profiles: Option<Vec<String>>,
-    volumes: Option<Vec<Value>>,
-    configs: Option<Vec<Value>>,
-    secrets: Option<Vec<Value>>,
-    #[serde(flatten)]
-    other_keys: BTreeMap<String, IgnoredAny>,
-}
-
-pub(super) fn is_compose_file(text: &str) -> bool {
-    parse_services(text).is_ok() || !broker_services(text).is_empty()
+pub(super) struct ComposeFile {
+    root: Yaml,
+    services: Vec<Service>,
+    networks: Section,
+    definitions: Definitions,
 }
 
 /// The nodes of a cluster count as one container. Of other services, any may be the one that is migrated.
-pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, Remark> {
+pub(super) fn container(files: &[EnvFile], main: &Path) -> Container {
     let (mut container, mut ports) = (Container::default(), BTreeMap::<String, Ports>::new());
-    let has_cluster = files.iter().any(|(_, text)| files::lines(text).any(|(_, line)| line.contains("EMQX_CLUSTER__")));
+    let has_cluster =
+        files.iter().flat_map(|file| &file.variables.list).any(|it| it.name.starts_with("EMQX_CLUSTER__"));
     let (mut known, mut mounts) = (BTreeSet::new(), ServiceMounts::default());
-    for (file, text) in files {
-        let Some(mut compose) = parse(file, text)? else {
-            container.supplier = container.supplier.max(kubernetes::supplier(text));
-            continue;
+    let mut pod_mounts = Mounts::new();
+    for file in files {
+        let compose = match &file.format {
+            Format::Compose(compose) => compose,
+            Format::Manifest(documents) => {
+                container.supplier = container.supplier.max(kubernetes::supplier(documents));
+                pod_mounts.extend(kubernetes::mounts(documents));
+                continue;
+            }
+            Format::Invalid => return Container { ports: Some(Ports::new()), ..Container::default() },
+            Format::Printed | Format::Assignments { .. } => continue,
         };
-        mounts.add_file(file, compose.take_definitions());
-        container.gaps.extend(compose_files::unread(file, files));
-        for (name, service) in compose.brokers(text, &known) {
-            known.insert(name.to_owned());
-            mounts.add_service(name, service.files(), file);
+        mounts.add_file(&file.path, compose.definitions.clone());
+        container.gaps.extend(compose_files::unread(&file.path, files));
+        for service in compose.brokers(&known) {
+            known.insert(service.name.clone());
+            mounts.add_service(&service.name, service.files(), &file.path);
             container.supplier = container.supplier.max(service.supplier());
             let is_node = has_cluster && !service.has_profile();
-            let name = if is_node { "" } else { name };
+            let name = if is_node { "" } else { &service.name };
             // A file that only overrides variables says nothing about the network.
-            let is_fragment = service.image.is_none() && service.build.is_none() && service.ports.is_none();
-            if is_fragment || service.network_mode.as_deref() == Some("host") {
+            let is_fragment = !["image", "build", "ports"].iter().any(|key| service.has(key));
+            if is_fragment || service.has_network_mode("host") {
                 continue;
             }
             let ports = ports.entry(name.to_owned()).or_default();
             if let Some(address) = compose.default_address(service) {
-                service.ports.iter().flatten().for_each(|port| publish(ports, port, address));
+                service.list("ports").iter().for_each(|port| publish(ports, port, address));
             }
         }
     }
@@ -106,117 +83,122 @@ pub(super) fn read(files: &[(&Path, String)], main: &Path) -> Result<Container, 
         container.supplier = Supplier::Script;
     }
     container.mounts = mounts;
-    container.mounts.extend(files.iter().flat_map(|(_, text)| kubernetes::mounts(text)));
+    container.mounts.extend(pod_mounts);
     container.gaps.extend(gaps);
     container.ports = ports.into_values().reduce(published_by_both);
-    Ok(container)
+    container
 }
 
-/// Adds the gaps to those that are known. A file that cannot be read publishes nothing.
-pub(super) fn ports_and_gaps(container: Result<Container, Remark>, gaps: &mut Vec<Remark>) -> Option<Ports> {
-    match container {
-        Ok(container) => {
-            gaps.extend(container.gaps);
-            container.ports
-        }
-        Err(unreadable) => {
-            // The other reasons, such as an unknown alias, are more exact.
-            gaps.extend(gaps.is_empty().then_some(unreadable));
-            Some(Ports::new())
-        }
-    }
-}
-
-/// `None` for another kind of file. The parser's own errors quote their input, which may have secrets.
-fn parse(file: &Path, text: &str) -> Result<Option<ComposeFile>, Remark> {
-    let has_key = |key: &str| files::lines(text).any(|(_, line)| yaml_entry(line).0 == key);
-    match parse_services(text) {
-        Ok(compose) => Ok(Some(compose)),
-        Err(line) if !broker_services(text).is_empty() || has_key("environment") && has_key("ports") => {
-            Err(Remark::at(&Location { file: file.display().to_string(), line }, UNREADABLE))
-        }
-        Err(_) => Ok(None),
-    }
-}
-
-/// The error is a line number.
-fn parse_services(text: &str) -> Result<ComposeFile, usize> {
-    serde_saphyr::from_str(text).or_else(|error| {
-        // The first format of Compose had its services at the top level.
-        let services: BTreeMap<String, Option<Service>> = serde_saphyr::from_str(text).unwrap_or_default();
-        let has_broker = services.values().flatten().any(|service| service.has_emqx_image() && service.ports.is_some());
-        let line = error.location().map_or(1, |location| location.line() as usize);
-        if has_broker { Ok(ComposeFile { services, ..ComposeFile::default() }) } else { Err(line) }
-    })
-}
-
-impl Service {
-    fn has_emqx_image(&self) -> bool {
-        self.image.as_deref().is_some_and(is_emqx)
-    }
-
-    fn supplier(&self) -> Supplier {
-        let is_passive = |key: &String| PASSIVE_KEYS.split_whitespace().any(|start| key.starts_with(start));
-        if is_own_command([&self.entrypoint, &self.command]) || !self.other_keys.keys().all(is_passive) {
-            return Supplier::Script;
-        }
-        match &self.image {
-            None if self.build.is_none() => Supplier::Unknown,
-            Some(image) if self.build.is_none() && is_official(image) => Supplier::OfficialImage,
-            _ => Supplier::OwnImage,
-        }
-    }
-
-    fn files(&self) -> Declared<'_> {
-        let [volumes, configs, secrets] =
-            [&self.volumes, &self.configs, &self.secrets].map(|list| list.as_deref().unwrap_or_default());
-        Declared { volumes, configs, secrets }
-    }
-
-    fn has_profile(&self) -> bool {
-        self.profiles.as_ref().is_some_and(|profiles| !profiles.is_empty())
-    }
+/// The mapping with the services. The first format of Compose had them at the top level.
+fn services_of(document: &Yaml) -> Option<&Yaml> {
+    let is_broker = |(_, it): &(String, Yaml)| it.text_of("image").is_some_and(is_emqx) && it.get("ports").is_some();
+    let services = document.get("services").filter(|services| services.is_mapping());
+    services.or_else(|| document.entries().iter().any(is_broker).then_some(document))
 }
 
 impl ComposeFile {
-    fn take_definitions(&mut self) -> Definitions {
-        let [volumes, configs, secrets] =
-            [&mut self.volumes, &mut self.configs, &mut self.secrets].map(|section| section.take().unwrap_or_default());
-        Definitions { volumes, configs, secrets }
+    /// `None` for another kind of YAML.
+    pub(super) fn new(documents: &[Yaml], path: &Path) -> Result<Option<Self>, Invalid> {
+        let found = documents.iter().find_map(|document| Some((document, services_of(document)?)));
+        // The values of Helm can have any key.
+        let Some((root, services)) = found.filter(|_| !manifest::has_helm_variables(documents)) else {
+            return Ok(None);
+        };
+        if let Some(second) = documents.get(1) {
+            return Err(Invalid { line: second.line, why: "only one document of Compose is read from a file".into() });
+        }
+        if let Some((_, service)) = services.entries().get(MAX_SERVICES) {
+            return Err(Invalid { line: service.line, why: format!("it has more than {MAX_SERVICES} services") });
+        }
+        let dot_env = compose_files::dot_env(path);
+        let services = services.entries().iter().filter(|(_, service)| service.is_mapping() || service.tag.is_some());
+        let services =
+            services.map(|(name, service)| Service::new(name, service, &dot_env)).collect::<Result<_, _>>()?;
+        let [networks, volumes, configs, secrets] = ["networks", "volumes", "configs", "secrets"].map(|key| {
+            let entries = root.get(key).map(Yaml::entries).unwrap_or_default();
+            entries.iter().map(|(name, definition)| (name.clone(), to_json(definition, &dot_env))).collect()
+        });
+        Ok(Some(Self {
+            root: root.clone(),
+            services,
+            networks,
+            definitions: Definitions { volumes, configs, secrets },
+        }))
+    }
+
+    pub(super) fn add_variables(&self, found: &mut Variables) {
+        for (key, value) in self.root.entries() {
+            match &**key {
+                "include" if !value.is_empty() => found.add_gap(value.line, OTHER_SOURCE, REMEDY),
+                "configs" | "networks" | "secrets" | "volumes" => add_removals(value, found),
+                "services" => add_removal(value, found),
+                _ => {}
+            }
+        }
+        self.possible_brokers().for_each(|service| service.add_variables(found));
+    }
+
+    pub(super) fn releases(&self) -> Vec<Releases> {
+        self.possible_brokers().filter_map(Service::image).flat_map(images::releases).collect()
+    }
+
+    pub(super) fn uses_host_network(&self) -> bool {
+        self.brokers(&BTreeSet::new()).iter().any(|service| service.has_network_mode("host"))
+    }
+
+    /// Leaves out the services that are evidently not EMQX. An application's `EMQX_HOST` or `env_file` says nothing
+    /// about the broker.
+    fn possible_brokers(&self) -> impl Iterator<Item = &Service> {
+        let with_image = || self.services.iter().filter(|service| service.has_emqx_image());
+        let has_image = with_image().next().is_some();
+        // A service with its own image and hidden variables may be the real broker, beside one for tests.
+        let is_broker_known = with_image().any(Service::publishes_mqtt_port);
+        self.services.iter().filter(move |service| {
+            let may_be_broker = match (is_broker_known, service.publishes_mqtt_port()) {
+                (true, false) => false,
+                (false, true) => service.has_hidden_variables() || service.has("build"),
+                _ => service.has_hidden_variables(),
+            };
+            // A helper may have a name such as `emqx-init`.
+            let has_broker_name = service.name == "emqx" || service.name.contains("emqx") && !is_broker_known;
+            let is_other = service.is_other_program() && !may_be_broker && !has_broker_name;
+            !(has_image && is_other || is_broker_known && service.has_network_mode("none"))
+        })
     }
 
     /// The services with EMQX's image or settings, and those that are `known` from earlier files. Without any, the service with
     /// its name, or else all, because one of them must be EMQX.
-    fn brokers(&self, text: &str, known: &BTreeSet<String>) -> Vec<(&str, &Service)> {
-        let by_lines = broker_services(text);
-        let names: Vec<_> = by_lines.iter().filter_map(|lines| Some(yaml_entry(lines.first()?.trim()).0)).collect();
-        let mut all: Vec<_> = self.services.iter().filter_map(|(name, it)| Some((&**name, it.as_ref()?))).collect();
-        let is_broker = |(name, service): &(&str, &Service)| {
-            names.contains(name) || service.has_emqx_image() || known.contains(*name)
+    fn brokers(&self, known: &BTreeSet<String>) -> Vec<&Service> {
+        let has_image = self.services.iter().any(Service::has_emqx_image);
+        let is_broker = |service: &&Service| {
+            service.has_emqx_image() || !has_image && service.configures_emqx() || known.contains(&service.name)
         };
-        keep_if_any(&mut all, |(_, service)| service.network_mode.as_deref() != Some("none"));
+        let mut all: Vec<_> = self.services.iter().collect();
+        keep_if_any(&mut all, |service| !service.has_network_mode("none"));
         if !known.is_empty() {
             all.retain(is_broker);
         } else if !keep_if_any(&mut all, is_broker) {
-            keep_if_any(&mut all, |(name, _)| *name == "emqx");
+            keep_if_any(&mut all, |service| service.name == "emqx");
         }
         // A service with a profile may not run.
-        keep_if_any(&mut all, |(_, service)| !service.has_profile());
+        keep_if_any(&mut all, |service| !service.has_profile());
         all
     }
 
     /// The address of a port that names none. `None` if all networks of the service may be internal.
     fn default_address(&self, service: &Service) -> Option<IpAddr> {
-        let names = match &service.networks {
-            Some(Value::Array(names)) if !names.is_empty() => names.iter().filter_map(Value::as_str).collect(),
-            Some(Value::Object(names)) if !names.is_empty() => names.keys().map(String::as_str).collect(),
+        let names = match &service.keys["networks"] {
+            Value::Array(names) if !names.is_empty() => names.iter().filter_map(Value::as_str).collect(),
+            Value::Object(names) if !names.is_empty() => names.keys().map(String::as_str).collect(),
             _ => vec!["default"],
         };
-        let network = |name: &str| self.networks.as_ref().and_then(|all| all.get(name)).unwrap_or(&Value::Null);
+        let network = |name: &str| self.networks.get(name).unwrap_or(&Value::Null);
         let is_internal = |network: &Value| {
-            network["internal"] == true || network["internal"].as_str().is_some_and(|it| with_defaults(it) != "false")
+            network["internal"].as_str().is_some_and(|it| !with_defaults(it).eq_ignore_ascii_case("false"))
         };
-        let routed: Vec<_> = names.into_iter().map(network).filter(|network| !is_internal(network)).collect();
+        // A name with a variable may be that of any network.
+        let networks = names.into_iter().filter(|name| !name.contains('$')).map(network);
+        let routed: Vec<_> = networks.filter(|network| !is_internal(network)).collect();
         let binding = routed.iter().find_map(|network| network["driver_opts"][HOST_BINDING].as_str());
         (!routed.is_empty()).then(|| binding.map_or(ALL, parse_address))
     }
@@ -229,6 +211,12 @@ fn keep_if_any<T>(items: &mut Vec<T>, is_wanted: impl Fn(&T) -> bool) -> bool {
         items.retain(is_wanted);
     }
     has_any
+}
+
+#[cfg(test)]
+fn ports_of(texts: &[&str]) -> Option<Ports> {
+    let files: Vec<_> = texts.iter().filter_map(|text| EnvFile::parse(text, Path::new("/none/a.yaml")).ok()).collect();
+    container(&files, Path::new("")).ports
 }
 
 #[test]
@@ -256,8 +244,7 @@ fn ports_are_read_in_each_form_of_compose() {
         let text =
             format!("services:\n  a:\n    image: emqx\n    ports:{ports}\n  b:\n    image: redis\n    ports: [6379]");
         let expected = expected.iter().filter_map(|(port, address)| Some((*port, address.parse().ok()?))).collect();
-        let found = read(&[(Path::new("compose.yaml"), text)], Path::new("")).ok().and_then(|it| it.ports);
-        assert_eq!(found, Some(expected), "{ports}");
+        assert_eq!(ports_of(&[&text]), Some(expected), "{ports}");
     }
 }
 
@@ -266,8 +253,6 @@ fn override_file_adds_only_the_ports_of_emqx() {
     let second = "services:\n  a:\n    ports: [8883]\n    volumes: !reset []\n  b:\n    ports: [1884]";
     for variable in ["EMQX_NAME", "EMQX_CLUSTER__NAME"] {
         let first = format!("services:\n  a:\n    image: emqx\n    ports: [1883]\n    environment: [{variable}=a]");
-        let found =
-            read(&[(Path::new("first.yaml"), first), (Path::new("second.yaml"), second.to_owned())], Path::new(""));
-        assert_eq!(found.ok().and_then(|it| it.ports), Some(Ports::from([(1883, ALL), (8883, ALL)])), "{variable}");
+        assert_eq!(ports_of(&[&first, second]), Some(Ports::from([(1883, ALL), (8883, ALL)])), "{variable}");
     }
 }

@@ -5,20 +5,8 @@ use std::net::IpAddr;
 
 use super::super::listener::Listener;
 use super::super::report::Report;
-use super::compose::is_compose_file;
+use super::common_names;
 use super::published_ports::{ALL, LOOPBACK, Ports};
-use super::yaml::yaml_entry;
-use super::{common_names, images};
-
-/// Whether a file with variables shows that EMQX has its own loopback address. `docker exec` always sets `HOSTNAME`.
-pub(super) fn is_shown_by(text: &str) -> bool {
-    let lines = || files::lines(text).map(|(_, line)| line);
-    let is_host_mode =
-        |(key, value): (&str, &str)| key == "network_mode" && value.trim_matches(['"', '\'', ',']) == "host";
-    let has_sign = lines().any(|line| line.starts_with("HOSTNAME=") || line.starts_with("emqxConfig:"));
-    (has_sign || is_compose_file(text) || !images::releases(text).is_empty())
-        && !lines().map(yaml_entry).any(is_host_mode)
-}
 
 /// Binds or closes the unpublished listeners that would give a client more, and names the others. Without `ports`, it is
 /// only known that loopback was private.

@@ -15,7 +15,7 @@ pub(super) struct EmqxContext<'a> {
     pub(super) has_base_file: bool,
     /// `--allow-later-features`
     pub(super) allows_later_features: bool,
-    /// Whether `EMQX_SECURITY_PROFILE` is `hardened`, which has stricter defaults.
+    /// Whether the archive or `EMQX_SECURITY_PROFILE` names the profile `hardened`, which has stricter defaults.
     pub(super) is_hardened: bool,
     /// Whether EMQX has its own loopback address, which the clients on its host cannot reach.
     pub(super) is_in_container: bool,

@@ -8,7 +8,11 @@ use super::super::report::{Location, Remark};
 use super::node::{Node, Value};
 
 const MAX_DEPTH: usize = 32;
+const TOO_DEEP: &str = "too many levels";
 const MAX_INCLUDES: usize = 256;
+/// These two apply to all files together. A thousand rules with their actions have about 50,000 keys and values.
+pub(super) const MAX_BYTES: usize = 16 << 20;
+const MAX_KEYS_AND_VALUES: usize = 200_000;
 /// Limits the values that substitutions copy. A few lines could otherwise exhaust the memory.
 const MAX_SUBSTITUTED_VALUES: usize = 20_000;
 
@@ -19,6 +23,8 @@ pub(super) struct Document<'p> {
     /// Where `include` looks after the directory of its own file.
     include_dir: PathBuf,
     includes: usize,
+    bytes: usize,
+    keys_and_values: usize,
     copies: usize,
     /// The keys of each substitution, with the value that it got.
     substitutions: Vec<(Vec<String>, Node)>,
@@ -29,7 +35,18 @@ pub(super) struct Document<'p> {
 impl<'p> Document<'p> {
     pub(super) fn new(top: &Location, paths: &'p Paths, include_dir: PathBuf) -> Self {
         let root = Node::empty(top);
-        Self { root, paths, include_dir, includes: 0, copies: 0, substitutions: Vec::new(), missing: Vec::new() }
+        let (includes, bytes, keys_and_values, copies) = Default::default();
+        Self {
+            root,
+            paths,
+            include_dir,
+            includes,
+            bytes,
+            keys_and_values,
+            copies,
+            substitutions: Vec::new(),
+            missing: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, text: &str, file: &Path) -> Result<(), Remark> {
@@ -77,6 +94,16 @@ impl<'t> Reader<'t, '_, '_> {
         Remark::at(&self.location(), why)
     }
 
+    fn count(&mut self, parts: usize) -> Result<(), Remark> {
+        self.document.keys_and_values += parts;
+        if self.document.keys_and_values > MAX_KEYS_AND_VALUES {
+            return Err(
+                self.error(&format!("the settings have more than {MAX_KEYS_AND_VALUES} keys and values: remove some"))
+            );
+        }
+        Ok(())
+    }
+
     fn advance(&mut self, bytes: usize) -> &'t str {
         let (taken, rest) = self.rest.split_at(bytes);
         self.line += taken.matches('\n').count();
@@ -109,6 +136,10 @@ impl<'t> Reader<'t, '_, '_> {
 
     /// Adds the fields of a file to `object`, or else to the root.
     fn parse_file(&mut self, object: Option<&mut Node>) -> Result<(), Remark> {
+        self.document.bytes += self.rest.len();
+        if self.document.bytes > MAX_BYTES {
+            return Err(self.error(&format!("the settings are larger than {} MiB: remove some", MAX_BYTES >> 20)));
+        }
         self.skip(true);
         let has_braces = self.eat("{");
         self.parse_fields(has_braces, object)?;
@@ -127,6 +158,7 @@ impl<'t> Reader<'t, '_, '_> {
             }
             let place = self.location();
             let keys = self.keys()?;
+            self.count(keys.len())?;
             self.skip(true);
             if self.eat("=") || self.eat(":") || self.rest.starts_with('{') {
                 self.skip(true);
@@ -181,6 +213,9 @@ impl<'t> Reader<'t, '_, '_> {
             if key.is_empty() {
                 return Err(self.error("expected a key"));
             }
+            if keys.len() > MAX_DEPTH {
+                return Err(self.error(TOO_DEEP));
+            }
             keys.push(key);
             if !self.eat(".") {
                 return Ok(keys);
@@ -201,7 +236,7 @@ impl<'t> Reader<'t, '_, '_> {
     /// Joins the parts of a value. They end with their line.
     fn value(&mut self, is_in_list: bool) -> Result<Node, Remark> {
         if self.depth > MAX_DEPTH {
-            return Err(self.error("too many levels"));
+            return Err(self.error(TOO_DEEP));
         }
         let mut node = self.value_part()?;
         loop {
@@ -223,6 +258,7 @@ impl<'t> Reader<'t, '_, '_> {
     }
 
     fn value_part(&mut self) -> Result<Node, Remark> {
+        self.count(1)?;
         let mut node = Node::empty(&self.location());
         if self.eat("{") {
             self.parse_fields(true, Some(&mut node))?;
@@ -272,6 +308,9 @@ impl<'t> Reader<'t, '_, '_> {
         self.document.copies += copy.size() + copy.text().map_or(0, str::len) / 64;
         if self.document.copies > MAX_SUBSTITUTED_VALUES {
             return Err(self.error("the substitutions copy too many values"));
+        }
+        if self.depth + copy.depth() > MAX_DEPTH {
+            return Err(self.error(TOO_DEEP));
         }
         self.document.substitutions.push((keys, copy.clone()));
         Ok(copy.value)
@@ -393,6 +432,18 @@ mod tests {
         let doubling: String = (1..60).map(|it| format!("a{it} = [${{a{0}}}, ${{a{0}}}]\n", it - 1)).collect();
         for text in ["a={".repeat(9999), "a=".to_owned() + &"[".repeat(9999), "a.".repeat(9999) + "a=1", doubling] {
             assert!(parse(&["a0 = 1", &text]).is_err());
+        }
+    }
+
+    #[test]
+    fn depth_and_size_of_hocon_are_limited() {
+        let deepening: String = (1..9).map(|it| format!("a{it}.b.c.d.e.f.g = ${{a{}}}\n", it - 1)).collect();
+        for (text, why) in [
+            (deepening, TOO_DEEP),
+            (format!("a = [{}]", "1,".repeat(MAX_KEYS_AND_VALUES)), "keys and values"),
+            ("#".repeat(MAX_BYTES), "larger than"),
+        ] {
+            assert!(parse(&["a0 = 1", &text]).unwrap_err().reason.contains(why), "{why}");
         }
     }
 }

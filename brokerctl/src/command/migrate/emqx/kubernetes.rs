@@ -2,12 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-
 use super::super::paths::Mounts;
 use super::images::{is_official, may_be_emqx};
 use super::main_file::{self, Supplier};
-use super::yaml::yaml_entry;
+use super::manifest::HELM_VARIABLES;
+use super::yaml::Yaml;
 
 const ETC: &str = "/opt/emqx/etc";
 const CONFIGS: &str = "/opt/emqx/data/configs";
@@ -16,12 +15,11 @@ const RULES: &str = "/opt/emqx/data/authz";
 const OPERATOR_KINDS: [&str; 3] = ["EMQX", "EmqxBroker", "EmqxEnterprise"];
 
 /// Each target stands for its own content, so that no file of this machine is taken for it.
-pub(super) fn mounts(text: &str) -> Mounts {
+pub(super) fn mounts(documents: &[Yaml]) -> Mounts {
     let mut mounts = Mounts::new();
-    for (_, line) in files::lines(text) {
-        let (key, value) = yaml_entry(line);
+    for (key, value) in documents.iter().flat_map(Yaml::descendants) {
         let mut target = match key {
-            "mountPath" => PathBuf::from(value.trim_matches(['"', '\''])),
+            "mountPath" => PathBuf::from(value.text().unwrap_or_default()),
             "emqxAclConfig" => Path::new(ETC).join("acl.conf"),
             _ => continue,
         };
@@ -36,10 +34,9 @@ pub(super) fn mounts(text: &str) -> Mounts {
     mounts
 }
 
-pub(super) fn supplier(text: &str) -> Supplier {
-    let documents: Vec<Value> = serde_saphyr::from_multiple(text).unwrap_or_default();
-    let has_operator = documents.iter().any(|document| OPERATOR_KINDS.iter().any(|kind| document["kind"] == *kind));
-    let has_main_file = mounts(text).keys().any(|target| Path::new(main_file::IN_CONTAINER).starts_with(target));
+pub(super) fn supplier(documents: &[Yaml]) -> Supplier {
+    let has_operator = documents.iter().filter_map(|it| it.text_of("kind")).any(|kind| OPERATOR_KINDS.contains(&kind));
+    let has_main_file = mounts(documents).keys().any(|target| Path::new(main_file::IN_CONTAINER).starts_with(target));
     let of_files = if has_operator || has_main_file { Supplier::Kubernetes } else { Supplier::Unknown };
     // The values of a chart that depends on EMQX's also have those of other programs.
     let of_programs = documents.iter().map(|document| supplier_below(document.get("emqx").unwrap_or(document)));
@@ -47,22 +44,20 @@ pub(super) fn supplier(text: &str) -> Supplier {
 }
 
 /// The parser limits the depth.
-fn supplier_below(value: &Value) -> Supplier {
-    let object = match value {
-        Value::Array(items) => return items.iter().map(supplier_below).max().unwrap_or_default(),
-        Value::Object(object) => object,
-        _ => return Supplier::Unknown,
-    };
-    let image = value["image"].as_str().or(value["image"]["repository"].as_str());
-    let has_variables = object.contains_key("emqxConfig") || object.contains_key("envFrom");
+fn supplier_below(value: &Yaml) -> Supplier {
+    if !value.is_mapping() {
+        return value.items().iter().map(supplier_below).max().unwrap_or_default();
+    }
+    let image = value.get("image").and_then(|image| image.text().or_else(|| image.text_of("repository")));
+    let has_variables = [HELM_VARIABLES, "envFrom"].iter().any(|key| value.get(key).is_some());
     if image.is_some_and(|image| !may_be_emqx(image)) && !has_variables {
         return Supplier::Unknown;
     }
-    if main_file::is_own_command([&value["command"], &value["args"]]) {
+    if main_file::is_own_command([value.get("command"), value.get("args")]) {
         return Supplier::Script;
     }
     let own = if image.is_some_and(|image| !is_official(image)) { Supplier::OwnImage } else { Supplier::Unknown };
     let runs_at_start = |key: &str| !key.ends_with("Probe") && key != "preStop";
-    let children = object.iter().filter(|(key, _)| runs_at_start(key));
+    let children = value.entries().iter().filter(|(key, _)| runs_at_start(key));
     children.map(|(_, child)| supplier_below(child)).fold(own, Supplier::max)
 }

@@ -9,6 +9,8 @@ use super::known::{
 use super::node::{Node, Value};
 use super::values::is_same;
 
+/// Each listener repeats the reasons, and a file with more is no configuration of EMQX.
+const MAX_REASONS: usize = 1000;
 /// Sections in which translations consume all settings, so that the lists do not name them.
 const TRANSLATED_SECTIONS: [&str; 6] = [
     "authentication.*",
@@ -47,7 +49,7 @@ pub(super) fn check(node: &Node, path: &[&str], report: &mut Report) -> Vec<Rema
         let (children, is_section) = (node.children(), is_section(path));
         if node.is_object() && !children.is_empty() || is_section && node.text().is_none() {
             let below = |(key, child): &(String, &Node)| check(child, &[path, &[key]].concat(), report);
-            return children.iter().flat_map(below).collect();
+            return children.iter().flat_map(below).take(MAX_REASONS).collect();
         }
         return vec![remark("brokerd does not support this setting, or not with this value")];
     }

@@ -2,12 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-
 use super::super::lines::read_text;
 use super::super::paths::Paths;
 use super::super::report::{Location, Remark};
 use super::hocon::Document;
+use super::yaml::Yaml;
 
 pub(super) const IN_CONTAINER: &str = "/opt/emqx/etc/emqx.conf";
 /// The image's own file rarely has these, and each can open something that is closed without it.
@@ -31,11 +30,11 @@ pub(super) enum Supplier {
 }
 
 /// Whether an entry point and its arguments differ from those of EMQX's image. Each is a text or a list.
-pub(super) fn is_own_command(parts: [&Value; 2]) -> bool {
+pub(super) fn is_own_command(parts: [Option<&Yaml>; 2]) -> bool {
     let is_usual =
         |word| matches!(word, "emqx" | "/opt/emqx/bin/emqx" | "foreground" | "/usr/bin/docker-entrypoint.sh");
-    let items = parts.into_iter().flat_map(|part| part.as_array().map_or(std::slice::from_ref(part), Vec::as_slice));
-    !items.filter_map(Value::as_str).flat_map(str::split_whitespace).all(is_usual)
+    let texts = parts.into_iter().flatten().flat_map(Yaml::descendants).filter_map(|(_, part)| part.text());
+    !texts.flat_map(str::split_whitespace).all(is_usual)
 }
 
 /// Why EMQX may have other settings than those in `files`. `--map-path` confirms one of them.

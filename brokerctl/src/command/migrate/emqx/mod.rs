@@ -3,6 +3,7 @@
 //! Each translation consumes the settings that it understands. [`leftovers`] checks all others.
 
 pub(crate) mod archive;
+mod assignments;
 mod attributes;
 mod authentication;
 mod authorization;
@@ -12,20 +13,21 @@ mod cluster;
 mod common_names;
 mod compose;
 mod compose_files;
+mod compose_service;
 mod connection;
 mod container;
 mod context;
 mod database_rules;
 mod dead_settings;
-mod deployment;
+mod env_file;
 mod environment;
 mod features;
-mod folding;
 mod hashes;
 mod hocon;
 mod images;
 mod inline_files;
 mod integration;
+mod interpolation;
 mod jwt;
 mod known;
 mod kubernetes;
@@ -35,9 +37,11 @@ mod leftovers;
 mod listener_list;
 mod listeners;
 mod main_file;
+mod manifest;
 mod mounts;
 mod mqtt;
 mod name_patterns;
+mod namespaces;
 mod node;
 mod proxies;
 mod public_key;
@@ -51,6 +55,7 @@ mod term;
 mod tls;
 mod translation;
 mod values;
+mod variables;
 mod yaml;
 mod zones;
 
@@ -58,17 +63,20 @@ use std::path::PathBuf;
 
 use self::archive::{Survey, is_archive};
 use self::authorization::RuleFiles;
+use self::compose::Container;
 use self::context::EmqxContext;
+use self::env_file::EnvFile;
 use self::releases::{Releases, Version};
 use self::sources::{LoadedConfig, Sources};
 use super::directory::Directory;
-use super::lines::read_text;
 use super::outcome::MigrationResult;
 use super::paths::{Mappings, Paths};
 use super::report::{Location, Remark, Report};
 use crate::failure::Failure;
 use crate::session::CommandContext;
 
+/// Listeners are compared in pairs, and each may have its own zone.
+const MAX_LISTENERS: usize = 256;
 /// Settings that EMQX 5 does not have.
 const SINCE_EMQX_6: [&str; 6] = [
     "authorization.include_mountpoint",
@@ -116,11 +124,11 @@ pub(crate) struct Emqx {
     /// `clients`, `users` and `all`
     #[arg(long, value_name = "FILE")]
     database_rules: Option<PathBuf>,
-    /// Confirm that no namespace has its own rules in the built-in database. Needed with
-    /// --database-rules for EMQX 6 if clients can have a namespace
+    /// Confirm that no namespace has its own rules or users in the built-in database. Needed for
+    /// EMQX 6 without its archive if clients can have a namespace
     #[arg(long)]
     no_namespace_rules: bool,
-    /// File with EMQX's environment variables, as NAME=VALUE or NAME: VALUE; may be repeated
+    /// Compose file, Helm values, or file with EMQX's environment variables as NAME=VALUE; may be repeated
     #[arg(long, value_name = "FILE")]
     env: Vec<PathBuf>,
     /// Version of EMQX: 5, 6, a series such as 5.8, or a release such as 5.8.9 [default: that of the
@@ -145,16 +153,14 @@ impl Emqx {
         let archive = read_archive(&archives)?;
         let archive = archive.as_ref();
         let main = layers::main_file(if files.is_empty() { &archives } else { &files });
-        // `Sources` reports a file that cannot be read.
-        let env_texts: Vec<_> = self.env.iter().filter_map(|file| Some((&**file, read_text(file).ok()?))).collect();
-        let compose = compose::read(&env_texts, &main);
-        let (mounts, supplier) = compose.as_ref().map(|it| (it.mounts.clone(), it.supplier)).unwrap_or_default();
+        let env_files = &self.env.iter().map(|file| EnvFile::read(file)).collect::<Result<Vec<_>, _>>()?;
+        let Container { ports, mounts, supplier, gaps: container_gaps } = compose::container(env_files, &main);
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts, &main);
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let stated = context::stated_releases(self.emqx_version, archive)?;
         // A tag may be that of another service, so it must not select the laxer defaults of EMQX 5.
         let version = stated.and_then(Releases::version);
-        let (env_files, is_complete) = (&self.env, self.complete);
+        let is_complete = self.complete;
         let sources =
             Sources { files: &files, archive, env_files, version, is_complete, supplier, paths: &paths, top: &top };
         let LoadedConfig { mut config, files, mut gaps, has_base_file } = sources.load(&mut report)?;
@@ -162,19 +168,24 @@ impl Emqx {
             let why = "is not a configuration of EMQX: it has none of its sections";
             return Err(Failure::Usage(format!("`{}` {why}", main.display())));
         }
+        if listener_list::enabled(&config).nth(MAX_LISTENERS).is_some() {
+            return Err(Failure::Usage(format!("EMQX has more than {MAX_LISTENERS} listeners: migrate them in parts")));
+        }
         inline_files::extract(&mut config, &directory)?;
         let is_newer = SINCE_EMQX_6.iter().any(|key| config.get(key).is_some());
         let known = stated.unwrap_or(if is_newer { Releases::OF_6 } else { Releases::ALL });
-        let tags = env_texts.iter().flat_map(|(_, text)| images::releases(text));
-        let ports = compose::ports_and_gaps(compose, &mut gaps);
+        let tags = env_files.iter().flat_map(|file| file.releases.iter().copied());
+        gaps.extend(container_gaps);
+        gaps.extend(archive.into_iter().flat_map(|archive| archive.gaps.iter().cloned()));
+        let profile = config.read_one_of("security_profile", &["", "legacy", "hardened"]);
         let context = EmqxContext {
             paths: &paths,
             version: if is_newer { Some(Version::Six) } else { version },
             releases: context::possible_releases(known, tags, &top, &mut report),
-            is_in_container: ports.is_some() || env_texts.iter().any(|(_, text)| container::is_shown_by(text)),
+            is_in_container: ports.is_some() || env_files.iter().any(EnvFile::shows_container),
             has_base_file,
             allows_later_features: self.allow_later_features,
-            is_hardened: config.read_one_of("security_profile", &["", "legacy", "hardened"]) == Some("hardened"),
+            is_hardened: profile == Some("hardened") || archive.is_some_and(|archive| archive.is_hardened),
         };
         dead_settings::consume_sections(&config, version.and(context.version), &mut report);
         report.notes.extend(archive.and_then(|it| Some(Remark::at(&it.place(), it.left_out_note()?))));

@@ -22,7 +22,7 @@ pub(super) struct Declared<'a> {
 }
 
 /// The sections of a Compose file that name the sources of mounts.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Definitions {
     pub(super) volumes: Section,
     pub(super) configs: Section,

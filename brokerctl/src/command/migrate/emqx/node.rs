@@ -126,9 +126,10 @@ impl Node {
     pub(super) fn items(&self) -> Option<Vec<&Self>> {
         match &self.value {
             Value::List(items) => Some(items.iter().collect()),
-            Value::Object(fields) if is_indexed(fields) => (1..=fields.len())
-                .map(|number| fields.iter().find(|it| index(it.0) == Some(number)).map(|it| it.1))
-                .collect(),
+            Value::Object(fields) if is_indexed(fields) => {
+                let by_number: BTreeMap<_, _> = fields.iter().map(|(key, node)| (index(key), node)).collect();
+                (1..=fields.len()).map(|number| by_number.get(&Some(number)).copied()).collect()
+            }
             Value::Object(_) => Some(vec![self]),
             Value::Null | Value::Text(_) => None,
         }
@@ -154,6 +155,10 @@ impl Node {
     /// The number of values in this node.
     pub(super) fn size(&self) -> usize {
         1 + self.children().iter().map(|(_, node)| node.size()).sum::<usize>()
+    }
+
+    pub(super) fn depth(&self) -> usize {
+        self.children().iter().map(|(_, node)| node.depth() + 1).max().unwrap_or(0)
     }
 
     pub(super) fn same_value_as(&self, other: &Self) -> bool {

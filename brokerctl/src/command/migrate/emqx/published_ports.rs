@@ -5,10 +5,13 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde_json::Value;
 
-use super::deployment::with_defaults;
+use super::interpolation::with_defaults;
 
 pub(super) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 pub(super) const ALL: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+/// The later ports of a range count as private.
+const MAX_RANGE: usize = 256;
 
 /// The address of the host for each published port of the container.
 pub(super) type Ports = BTreeMap<u16, IpAddr>;
@@ -34,7 +37,7 @@ pub(super) fn publish(ports: &mut Ports, port: &Value, default_address: IpAddr) 
     let target = target.trim_end_matches("/tcp");
     let (first, last) = target.split_once('-').unwrap_or((target, target));
     let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse()) else { return };
-    for port in first..=last {
+    for port in (first..=last).take(MAX_RANGE) {
         let known = ports.entry(port).or_insert(address);
         if address.is_unspecified() {
             *known = address;

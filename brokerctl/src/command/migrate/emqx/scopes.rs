@@ -122,7 +122,15 @@ impl<'a> Scopes<'a> {
 
     /// Whether a client can have the attribute `tns`, which is its namespace. A login can set any attribute.
     pub(super) fn may_have_namespaces(&self, logins: &Authentication<'_>) -> bool {
-        self.has_attribute("tns") || logins.has_external_sources()
+        self.sets_namespace() || logins.has_external_sources()
+    }
+
+    pub(super) fn has_namespaces_as_tenants(&self) -> bool {
+        self.tenant == Some("tns")
+    }
+
+    pub(super) fn sets_namespace(&self) -> bool {
+        self.has_attribute("tns")
     }
 
     pub(super) fn uses_user_names(&self) -> bool {

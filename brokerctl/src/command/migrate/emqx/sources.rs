@@ -2,20 +2,24 @@
 
 use std::path::{Path, PathBuf};
 
-use super::super::lines::read_text;
+use files::Others;
+
 use super::super::paths::{Origin, Paths};
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
-use super::environment::{Environment, is_output_of_env};
-use super::hocon::Document;
+use super::env_file::{EnvFile, Format};
+use super::environment::Environment;
+use super::hocon::{self, Document};
 use super::layers::{Layer, Layers, missing_mount};
 use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
-use super::{compose, deployment, folding, images};
 use crate::failure::Failure;
+
+/// A file of EMQX 4 shows its version long before this, so that a huge file reaches the limits of the parser quickly.
+const MAX_LINES_OF_EMQX_4: usize = 10_000;
 
 /// A file in EMQX's directory `etc`, where relative paths begin. `cluster.hocon` is elsewhere, unless it is a copy.
 pub(super) fn in_etc(main: &Path) -> PathBuf {
@@ -53,7 +57,7 @@ pub(super) struct Sources<'a> {
     pub(super) files: &'a [PathBuf],
     /// Has `cluster.hocon`.
     pub(super) archive: Option<&'a Survey>,
-    pub(super) env_files: &'a [PathBuf],
+    pub(super) env_files: &'a [EnvFile],
     /// `None` if neither the command nor an archive names it.
     pub(super) version: Option<Version>,
     /// `--complete`
@@ -121,25 +125,21 @@ impl Sources<'_> {
 
     fn environment(&self, gaps: &mut Vec<Remark>, report: &mut Report) -> Result<Environment, Failure> {
         let mut environment = Environment::from_process();
-        let (own, mut tagged_files) = (self.own_variables(gaps), Vec::new());
-        let mut has_all_variables = false;
-        for file in self.env_files.iter().chain(&own) {
-            let text = deployment::without_other_services(&folding::unfold(&read(file)?));
-            has_all_variables |= is_output_of_env(&text);
-            gaps.extend(deployment::find_env_import_problems(&text, file));
-            // The ports and the image of a service matter even without variables.
-            let has_variables = environment.add(&text, file, gaps)? > 0;
-            let tags = images::releases(&text);
-            if !tags.is_empty() && tags.iter().all(|tag| tag.version().is_some()) {
-                tagged_files.push(file.display().to_string());
-            }
-            let shows_container = is_output_of_env(&text) || compose::is_compose_file(&text);
-            let is_useless = !has_variables && !shows_container && tags.is_empty();
-            if is_useless && gaps.is_empty() && self.env_files.contains(file) {
-                return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.display())));
+        let own = self.own_variables(gaps).map(|file| EnvFile::read(&file)).transpose()?;
+        let is_printed = |file: &&EnvFile| matches!(file.format, Format::Printed);
+        let (printed, written): (Vec<_>, Vec<_>) = self.env_files.iter().partition(is_printed);
+        let mut tagged_files = Vec::new();
+        for file in written.iter().chain(&printed).copied().chain(&own) {
+            gaps.extend(file.variables.gaps.iter().cloned());
+            environment.add(file, gaps)?;
+            if !file.releases.is_empty() && file.releases.iter().all(|tag| tag.version().is_some()) {
+                tagged_files.push(file.path.display().to_string());
             }
         }
-        if !has_all_variables {
+        if let Some(file) = self.env_files.iter().find(|file| file.is_useless() && gaps.is_empty()) {
+            return Err(Failure::Usage(format!("`{}` has no EMQX_ variables: leave out --env", file.path.display())));
+        }
+        if printed.is_empty() {
             gaps.extend(main_file::hidden_variables(self.supplier, self.top));
         }
         // EMQX ignores a variable that is not in its schema.
@@ -154,10 +154,7 @@ impl Sources<'_> {
                 _ => dead_settings::note(&key, &place, report),
             }
         }
-        for place in environment.unexpanded() {
-            let why = "a variable in this value is not replaced. Pass the output of `docker compose config` in --env";
-            report.note(place, why);
-        }
+        gaps.extend(environment.check_unknown(report));
         Ok(environment)
     }
 
@@ -175,7 +172,8 @@ impl Sources<'_> {
                 Some(archive) => archive.config.clone().unwrap_or_default(),
                 None => read(file)?,
             };
-            if file.extension().is_some_and(|it| it == "yml" || it == "yaml") && compose::is_compose_file(&text) {
+            let is_compose = || EnvFile::parse(&text, file).is_ok_and(|it| matches!(it.format, Format::Compose(_)));
+            if file.extension().is_some_and(|it| it == "yml" || it == "yaml") && is_compose() {
                 let why = "is a Compose file: give it in --env, and name emqx.conf here. If you have none, copy the \
                            image's files with `docker cp emqx:/opt/emqx/etc .`";
                 return Err(Failure::Usage(format!("`{}` {why}", file.display())));
@@ -206,8 +204,9 @@ impl Sources<'_> {
 
     fn refuse_emqx_4(&self, text: &str, file: &Path) -> Result<(), Remark> {
         // Many files of EMQX 5 have kept `allow_anonymous` beside their authenticators.
-        let has_chain = files::lines(text).any(|(_, line)| line.split([' ', '=']).next() == Some("authentication"));
-        for (line, text) in files::lines(text).filter(|it| !(has_chain && it.1.starts_with("allow_anonymous"))) {
+        let lines = || files::lines(text).take(MAX_LINES_OF_EMQX_4);
+        let has_chain = lines().any(|(_, line)| line.split([' ', '=']).next() == Some("authentication"));
+        for (line, text) in lines().filter(|it| !(has_chain && it.1.starts_with("allow_anonymous"))) {
             let Some((key, value)) = text.split_once('=') else { continue };
             let is_method = key.trim() == DISCOVERY && !value.contains('{') && !value.trim().is_empty();
             let old = if is_method { Some(DISCOVERY) } else { emqx_4_key(key.trim()) };
@@ -220,6 +219,7 @@ impl Sources<'_> {
     }
 }
 
-fn read(file: &Path) -> Result<String, Failure> {
-    read_text(file).map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
+pub(super) fn read(file: &Path) -> Result<String, Failure> {
+    let text = files::read_text(file, hocon::MAX_BYTES as u64, Others::ReadAndWrite);
+    text.map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
 }

@@ -13,7 +13,7 @@ use super::node::Node;
 use super::proxies::AddressUse;
 use super::scopes::Scopes;
 use super::subjects::{InstallationFacts, NameUse};
-use super::{bans, cluster, integration, listeners, zones};
+use super::{bans, cluster, integration, listeners, namespaces, zones};
 
 const SESSION_OWNER_NOTE: &str =
     "brokerd refuses a client while another user has a session of its client id. In EMQX, it takes that session over";
@@ -69,6 +69,7 @@ pub(super) fn translate(
     let has_cluster = cluster::read(config, &mut common, &mut report);
     let integration::Integration { sections, mut closed } = integration::read(config, context.paths, &mut report);
     closed.extend(later_features);
+    closed.extend(namespaces::check_users(&authentication, files, &scopes));
     closed.extend(scopes.check_tenants(uses_client_ids, import.is_some(), &mut report));
     closed.extend(bans::read(files.archive, &authentication, &config.place, &mut common, &mut report));
     let global = zones::resolve(config, &mut listeners, &common, import.is_some(), &mut report);

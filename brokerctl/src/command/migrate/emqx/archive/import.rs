@@ -78,7 +78,7 @@ impl Source {
             },
         };
         let node = databases.iter().find(|(name, _)| name == chain).map(|(_, node)| *node);
-        let is_hardened = config.as_ref().is_some_and(is_hardened);
+        let is_hardened = is_hardened(&survey, config.as_ref());
         let hash =
             node.map(|node| hash_option_of(node, is_hardened).map_or(HashSetting::Unsupported, HashSetting::Supported));
         let is_by_client_id = node.is_some_and(|node| node.has_text_at("user_id_type", "clientid"));
@@ -99,7 +99,7 @@ impl Source {
         };
         if sources.is_some_and(|sources| !sources.first().is_some_and(is_database)) {
             Some("the built-in database is not EMQX's first source of rules")
-        } else if self.survey.has_other_rules {
+        } else if self.survey.has_namespace_rules {
             Some("namespaces have their own rules")
         } else if self.is_by_client_id && self.survey.has_user_rules {
             Some("some are for user names, but users are known by their client ids")
@@ -145,7 +145,7 @@ impl Source {
     }
 
     pub(crate) fn rules(&self) -> Records<RuleList> {
-        let (survey, is_hardened) = (Arc::clone(&self.survey), self.config.as_ref().is_some_and(is_hardened));
+        let (survey, is_hardened) = (Arc::clone(&self.survey), is_hardened(&self.survey, self.config.as_ref()));
         let facts = InstallationFacts {
             has_user_names: !self.is_by_client_id,
             has_claimed_names: false,
@@ -194,8 +194,8 @@ impl Source {
     }
 }
 
-fn is_hardened(config: &Node) -> bool {
-    config.has_text_at("security_profile", "hardened")
+fn is_hardened(survey: &Survey, config: Option<&Node>) -> bool {
+    survey.is_hardened || config.is_some_and(|config| config.has_text_at("security_profile", "hardened"))
 }
 
 /// The authenticators that ask the built-in database, each with the name of its chain. The global one comes first.

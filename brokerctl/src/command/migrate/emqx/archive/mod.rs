@@ -5,6 +5,7 @@
 
 mod backup;
 mod entries;
+mod extras;
 pub(crate) mod import;
 mod records;
 mod survey;

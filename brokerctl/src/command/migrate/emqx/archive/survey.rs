@@ -5,15 +5,17 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::super::hocon::Document;
+use super::super::leftovers;
 use super::super::node::Node;
 use super::super::releases::Release;
 use super::super::rules::{self, MAX_RULES, Terms};
 use super::super::term::Term;
 use super::backup::for_each_record;
 use super::entries::{CONFIG, META, ReadError, TABLES, for_each_file};
+use super::extras::{self, NAMESPACE_RULES, NAMESPACE_USERS};
 use super::records::{self, Owner, Table};
 use crate::command::migrate::paths::{Mappings, Paths};
-use crate::command::migrate::report::{Location, Remark};
+use crate::command::migrate::report::{Location, Remark, Report};
 use crate::failure::Failure;
 use crate::text::printable;
 use crate::time::{millis, since_epoch};
@@ -22,6 +24,8 @@ use crate::time::{millis, since_epoch};
 pub(crate) const GLOBAL_CHAIN: &str = "mqtt:global";
 const MAX_TEXT_SIZE: u64 = 16 << 20;
 const MAX_CHAINS: usize = 1000;
+/// One reason closes the listeners, so more only help the operator.
+const MAX_GAPS: usize = 100;
 const MAX_SUPERUSERS: usize = 1000;
 const MAX_DOLLAR_LEVELS: usize = 100;
 /// brokerd reads an ACL file of up to 16 MiB.
@@ -31,6 +35,8 @@ const MAX_RULE_BYTES: u64 = 16 << 20;
 pub(crate) struct Survey {
     pub(crate) path: PathBuf,
     pub(crate) release: Option<Release>,
+    /// Whether EMQX ran with the security profile `hardened`.
+    pub(crate) is_hardened: bool,
     /// The text of `cluster.hocon`.
     pub(crate) config: Option<String>,
     /// EMQX can export only some tables.
@@ -48,8 +54,10 @@ pub(crate) struct Survey {
     pub(crate) has_address_bans: bool,
     /// The bans in force that are regular expressions.
     pub(crate) pattern_bans: usize,
-    /// Whether a table that is left out has rules, such as those of namespaces.
-    pub(crate) has_other_rules: bool,
+    pub(crate) has_namespace_rules: bool,
+    pub(crate) has_namespace_users: bool,
+    /// Why the listeners must stay closed: what is left out may restrict clients, or forward their messages.
+    pub(in super::super) gaps: Vec<Remark>,
     /// The tables and files that nothing reads.
     left_out: Vec<String>,
 }
@@ -79,32 +87,96 @@ impl Survey {
 
     fn add_file(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
         match (name, name.strip_prefix(TABLES)) {
-            (META, _) => self.release = release(&read_text(name, size, content)?),
+            (META, _) => self.add_meta(&read_text(name, size, content)?)?,
             (CONFIG, _) => self.config = Some(read_text(name, size, content)?),
-            (_, Some(table)) => self.add_table(table, size, content)?,
-            (_, None) => self.left_out.push(name.to_owned()),
+            (_, Some(name)) => match Table::named(name) {
+                Some(table) => self.add_table(table, name, size, content)?,
+                None => self.add_other_table(name, size, content)?,
+            },
+            (_, None) => self.add_other_file(name, size, content)?,
+        }
+        self.gaps.truncate(MAX_GAPS);
+        Ok(())
+    }
+
+    fn add_meta(&mut self, text: &str) -> Result<(), ReadError> {
+        let invalid = |remark: Remark| ReadError::Invalid(format!("has a {META} that is not valid: {}", remark.reason));
+        for (key, node) in self.parse(text, META).map_err(invalid)?.children() {
+            match (&*key, node.text()) {
+                ("edition", _) | ("security_profile", Some("legacy")) => {}
+                ("security_profile", Some("hardened")) => self.is_hardened = true,
+                ("version", Some(text)) => {
+                    let release = Release::parse(text.trim_start_matches(|c: char| !c.is_ascii_digit()));
+                    self.release = release.version().map(|_| release);
+                }
+                _ => {
+                    let why = "brokerctl does not know this key or its value, which may stand for restrictions";
+                    self.gaps.push(Remark::at(&node.place, format!("`{key}`: {why}")));
+                }
+            }
         }
         Ok(())
     }
 
-    fn add_table(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
-        let (table, now) = (Table::named(name), millis(since_epoch()));
-        match table {
-            None => self.left_out.push(name.to_owned()),
-            Some(Table::Rules) if size > MAX_RULE_BYTES => self.rules = None,
-            Some(_) => {}
-        }
-        // The backup of an empty table still has its schema.
-        self.has_rule_table |= table == Some(Table::Rules) && size > 0;
-        self.has_ban_table |= table == Some(Table::Bans) && size > 0;
-        if table.is_none() && !name.starts_with("emqx_acl") {
+    fn add_other_file(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
+        self.left_out.push(name.to_owned());
+        if size == 0 || self.gaps.len() == MAX_GAPS {
             return Ok(());
         }
+        if extras::is_namespace_config(name) {
+            let config = self.parse(&read_text(name, size, content)?, name);
+            let mut report = Report::default();
+            let gaps =
+                config.map_or_else(|invalid| vec![invalid], |config| leftovers::check(&config, &[], &mut report));
+            let remedy = "No setting of a namespace is migrated: see \"Namespaces\" in docs/reference/emqx.md";
+            let explained = |Remark { place, reason }| Remark { place, reason: format!("{reason}. {remedy}") };
+            self.gaps.extend(gaps.into_iter().chain(report.lost).map(explained));
+        } else if extras::may_have_settings(name) {
+            let why =
+                "is not migrated, and may contain restrictions. Check what it does in EMQX, then enable the listeners";
+            self.gaps.push(Remark::at(&self.place(), format!("the file `{name}` {why}")));
+        }
+        Ok(())
+    }
+
+    fn add_other_table(&mut self, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
+        self.left_out.push(name.to_owned());
+        if extras::is_harmless_table(name) {
+            return Ok(());
+        }
+        let mut may_restrict = false;
+        let read = for_each_record(name, size, content, |_, fields| {
+            match name {
+                NAMESPACE_RULES if extras::is_of_namespace(fields) => self.has_namespace_rules = true,
+                NAMESPACE_USERS if extras::is_of_namespace(fields) => self.has_namespace_users = true,
+                _ => may_restrict |= !extras::is_harmless_record(name, fields),
+            }
+            Ok(())
+        });
+        if let Err(ReadError::Io(error)) = read {
+            return Err(error.into());
+        }
+        // An unknown table may have terms that cannot be decoded.
+        if may_restrict || read.is_err() {
+            self.has_namespace_rules |= name.starts_with("emqx_acl");
+            self.gaps.push(Remark::at(&self.place(), extras::table_gap(name)));
+        }
+        Ok(())
+    }
+
+    fn add_table(&mut self, table: Table, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
+        let now = millis(since_epoch());
+        if table == Table::Rules && size > MAX_RULE_BYTES {
+            self.rules = None;
+        }
+        // The backup of an empty table still has its schema.
+        self.has_rule_table |= table == Table::Rules && size > 0;
+        self.has_ban_table |= table == Table::Bans && size > 0;
         for_each_record(name, size, content, |_, fields| {
             match table {
-                Some(Table::Users) => self.add_user(fields)?,
-                Some(Table::Rules) => self.add_rules(fields)?,
-                Some(Table::Bans) => match records::ban(fields, now)? {
+                Table::Users => self.add_user(fields)?,
+                Table::Rules => self.add_rules(fields)?,
+                Table::Bans => match records::ban(fields, now)? {
                     Some(records::Ban { subject: Some((kind, _)), .. }) => {
                         self.bans += 1;
                         self.has_address_bans |= kind == "ip";
@@ -112,7 +184,6 @@ impl Survey {
                     Some(_) => self.pattern_bans += 1,
                     None => {}
                 },
-                None => self.has_other_rules = true,
             }
             Ok(())
         })
@@ -166,9 +237,13 @@ impl Survey {
     }
 
     pub(super) fn parse_config(&self) -> Result<Node, Remark> {
+        self.parse(self.config.as_deref().unwrap_or_default(), CONFIG)
+    }
+
+    fn parse(&self, text: &str, name: &str) -> Result<Node, Remark> {
         let paths = Paths::new(&self.path, Mappings::default(), "/");
         let mut document = Document::new(&self.place(), &paths, PathBuf::new());
-        document.add(self.config.as_deref().unwrap_or_default(), &self.config_path())?;
+        document.add(text, &self.path.join(name))?;
         document.finish()
     }
 
@@ -204,11 +279,4 @@ fn read_text(name: &str, size: u64, content: &mut dyn Read) -> Result<String, Re
     let mut text = String::new();
     content.read_to_string(&mut text)?;
     Ok(text)
-}
-
-/// From a line such as `version = "5.8.9"`.
-fn release(meta: &str) -> Option<Release> {
-    let (_, value) = meta.split_once("version")?;
-    let release = Release::parse(value.trim_start_matches(|c: char| !c.is_ascii_digit()));
-    release.version().map(|_| release)
 }

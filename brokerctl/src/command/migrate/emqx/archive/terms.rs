@@ -59,6 +59,7 @@ fn convert(term: OwnedTerm) -> Term {
         OwnedTerm::Binary(bytes) => String::from_utf8(bytes).map_or_else(|_| unknown(), Term::Text),
         OwnedTerm::String(text) => Term::Text(text),
         OwnedTerm::Nil => Term::List(Vec::new()),
+        OwnedTerm::Map(entries) if entries.is_empty() => Term::List(Vec::new()),
         OwnedTerm::List(items) => match as_text(&items) {
             Some(text) => Term::Text(text),
             None => Term::List(items.into_iter().map(convert).collect()),

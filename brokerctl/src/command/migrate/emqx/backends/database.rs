@@ -5,6 +5,7 @@ use super::super::node::Node;
 use super::super::tls;
 use super::super::values::number;
 use super::draft::{BackendDraft, BackendRole, Kind};
+use super::name_column::with_name_column;
 use super::template::split_at_placeholders;
 
 const HASH_ALGORITHM_KEY: &str = "password_hash_algorithm";
@@ -16,7 +17,19 @@ pub(super) fn translate_sql(draft: &mut BackendDraft<'_>) -> Translated<()> {
     if has_placeholder_in_text(query) {
         return Err("`query` has a placeholder inside a longer quoted text: join the parts with CONCAT()".into());
     }
-    set_query(draft, "query", query)?;
+    if is_mysql && draft.purpose == BackendRole::Login {
+        let why = "with MySQL, brokerd needs the stored user name: let `query` return it as the column `username`";
+        let completed = with_name_column(query).ok_or(why)?;
+        if completed != query {
+            draft.notes.push(
+                "`query` now also returns the column `username`. brokerd refuses a client that spells its name in \
+                 another way, although MySQL ignores case",
+            );
+        }
+        set_query(draft, "query", &completed)?;
+    } else {
+        set_query(draft, "query", query)?;
+    }
     let address = address(node, if is_mysql { 3306 } else { 5432 })?;
     draft.section.set_text("address", &address);
     let user = if is_mysql { text(node, "username").unwrap_or("root") } else { required_text(node, "username")? };

@@ -84,6 +84,8 @@ pub(super) struct BackendDraft<'a> {
     pub(super) has_hexadecimal_hashes: bool,
     /// Differences that make brokerd refuse more than EMQX. They are reported only if the translation succeeds.
     pub(super) lost: Vec<&'static str>,
+    /// Other differences.
+    pub(super) notes: Vec<&'static str>,
 }
 
 impl<'a> BackendDraft<'a> {
@@ -99,6 +101,7 @@ impl<'a> BackendDraft<'a> {
             placeholders: BTreeSet::new(),
             has_hexadecimal_hashes: false,
             lost: Vec::new(),
+            notes: Vec::new(),
         }
     }
 

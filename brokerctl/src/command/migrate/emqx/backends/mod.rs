@@ -5,6 +5,7 @@
 mod database;
 mod draft;
 mod http;
+mod name_column;
 mod template;
 
 use self::draft::BackendDraft;
@@ -44,6 +45,7 @@ impl Backend {
         node.consume();
         checked?;
         draft.lost.iter().for_each(|why| report.warn(&node.place, *why));
+        draft.notes.iter().for_each(|why| report.note(&node.place, *why));
         report.note(&node.place, difference_note(kind, purpose));
         let needs_lower_case_hashes =
             draft.has_hexadecimal_hashes && context.earliest_release() < Release::ANY_CASE_HASHES;
