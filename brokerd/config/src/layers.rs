@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
+use files::toml_limits::{self, Excess};
 use proto::renamed;
 use toml::de::{DeTable, DeValue};
 
@@ -33,8 +34,8 @@ impl Entry {
     /// it are removed: to keep them, put the text in quotes.
     fn from_raw(text: &str, source: Source) -> Self {
         let text = text.trim_matches(|c: char| c.is_whitespace() || c == BOM);
-        let value = DeValue::parse(text);
-        let value = value.map_or_else(|_| Value::Text(text.to_owned()), |value| Value::from_toml(value.get_ref()));
+        let value = toml_limits::allows_value(text).then(|| DeValue::parse(text).ok()).flatten();
+        let value = value.map_or_else(|| Value::Text(text.to_owned()), |value| Value::from_toml(value.get_ref()));
         Self { value, raw: Some(text.to_owned()), source }
     }
 
@@ -124,6 +125,12 @@ fn refuse_both_names(entries: &Entries, problems: &mut Vec<Problem>) {
 
 fn read_file(file: &FileText, entries: &mut Entries, problems: &mut Vec<Problem>) {
     let lines = LineIndex::new(file);
+    if let Err(Excess { line, why }) = toml_limits::check_document(&file.text) {
+        let (line, why) = syntax::detect_foreign_format(&file.text).unwrap_or((line, why));
+        let source = Source::File { path: lines.path, line };
+        problems.push(Problem { key: "syntax".into(), value: None, source, why });
+        return;
+    }
     let (table, errors) = DeTable::parse_recoverable(&file.text);
     if let Some((line, why)) = syntax::detect_foreign_format(&file.text).filter(|_| !errors.is_empty()) {
         let source = Source::File { path: lines.path, line };

@@ -373,6 +373,7 @@ fn depth_and_size_are_bounded() {
         format!("a = {}", "{a=".repeat(many)),
         format!("{}a = 1", "a.".repeat(many)),
         format!("[{}a]", "a.".repeat(many)),
+        format!("a = {}1{}", format!("{{{}a = ", "a.".repeat(75)).repeat(75), "}".repeat(75)),
         (0..many).map(|n| format!("k{n} = 1\n")).collect(),
         format!("[listeners.tcp]\n{}", (0..many).map(|n| format!("k{n} = {{}}\n")).collect::<String>()),
     ] {

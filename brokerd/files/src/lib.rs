@@ -12,6 +12,8 @@ pub mod sizes;
 mod text;
 pub mod tls;
 #[doc(hidden)]
+pub mod toml_limits;
+#[doc(hidden)]
 pub mod users;
 
 pub use compat::*;

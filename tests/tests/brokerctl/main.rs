@@ -9,6 +9,7 @@ mod history;
 mod lists;
 mod migrate;
 mod names;
+mod nesting;
 mod one_node;
 mod restore;
 mod retainer;

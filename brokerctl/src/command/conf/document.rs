@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use files::toml_limits::{self, Excess};
 use serde_json::{Map, Value};
 
 use crate::failure::Failure;
@@ -26,6 +27,7 @@ pub(super) fn read(path: &Path) -> Result<Units, Failure> {
 }
 
 fn parse(text: &str) -> Result<Units, String> {
+    toml_limits::check_document(text).map_err(|Excess { line, why }| format!("line {line}: {why}"))?;
     // The full error quotes the line, which may contain a secret.
     let table: toml::Table = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -50,9 +52,10 @@ pub(super) fn units(key: String, value: Value) -> Units {
 
 /// As for `brokerd --set`, a text needs no quotes.
 pub(crate) fn value(text: &str) -> Value {
-    match text.trim().parse::<toml::Value>() {
-        Ok(toml::Value::Float(_) | toml::Value::Datetime(_)) | Err(_) => text.trim().into(),
-        Ok(value) => to_json(value),
+    let text = text.trim();
+    match toml_limits::allows_value(text).then(|| text.parse::<toml::Value>().ok()).flatten() {
+        Some(toml::Value::Float(_) | toml::Value::Datetime(_)) | None => text.into(),
+        Some(value) => to_json(value),
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::path::Path;
 
+use files::toml_limits::{self, Excess};
 use rules::Definition;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -160,6 +161,7 @@ fn parse_single(text: &str) -> Result<RuleFields, String> {
 
 /// The rules and the bridges of a configuration. Its other keys are not checked.
 fn parse_sections(text: &str) -> Result<(Vec<RuleFields>, Map<String, Value>), String> {
+    toml_limits::check_document(text).map_err(|Excess { line, why }| format!("line {line}: {why}"))?;
     // The full error quotes the line, which may contain a secret.
     let mut all: Map<String, Value> = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();

@@ -26,9 +26,9 @@ pub(super) async fn read(api: &mut Api, tenant: &str) -> Result<BTreeSet<String>
 /// A variable or a flag may have names with commas between them instead of a list.
 fn names(value: &str) -> BTreeSet<String> {
     let split = |text: &str| text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
-    match value.parse::<toml::Value>() {
-        Ok(toml::Value::Array(names)) => names.iter().filter_map(toml::Value::as_str).map(str::to_owned).collect(),
-        Ok(toml::Value::String(text)) => split(&text),
+    match files::toml_limits::allows_value(value).then(|| value.parse().ok()).flatten() {
+        Some(toml::Value::Array(names)) => names.iter().filter_map(toml::Value::as_str).map(str::to_owned).collect(),
+        Some(toml::Value::String(text)) => split(&text),
         _ => split(value),
     }
 }

@@ -37,6 +37,8 @@ const ROWS_PER_PROGRESS_LINE: usize = 20_000;
 const LARGE_FILE: u64 = 8 << 20;
 const MISSING_BANS: &str = "clients that EMQX bans could log in. Ban them in another way. Then import the other bans with \
                             --only bans, and the rest with --only users,rules";
+const NAMESPACE_USERS: &str = "the users of namespaces are left out. EMQX keeps the imported users out of these \
+                               namespaces: see \"Namespaces\" in docs/reference/emqx.md";
 const UNSUPPORTED_HASH: &str = "has password hashes that brokerd does not accept, such as MD5, SHA-1 or hashes without \
                                 a salt: import a file with the passwords, and the rest with --only bans,rules";
 
@@ -134,6 +136,9 @@ pub(super) async fn import(options: &Import, session: &mut CommandContext<'_>) -
     let err = &mut *session.err;
     let mut importer =
         Importer { options, source: &source, api, err, users, kept, bans, problems, leftovers, unresponsive };
+    if parts.has_users && source.survey.has_namespace_users {
+        importer.problems.add(NAMESPACE_USERS.to_owned());
+    }
     importer.run(&parts, hash).await?;
     let rules = if parts.lists == Lists::Imported { source.survey.rule_count } else { 0 };
     let Importer { users, kept, bans, problems, leftovers, unresponsive, .. } = importer;
