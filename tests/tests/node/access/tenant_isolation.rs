@@ -88,11 +88,11 @@ fn request_to_a_backend_must_tell_tenants_apart() {
         let text = format!("{}[auth.http]\nurl = 'http://127.0.0.1:1/'\n{body}", listeners(tenants, "tcp", ""));
         assert_needs(&text, remedy, "tenants.shared_sources=http");
     }
-    for (kind, query) in [
-        ("postgres", "SELECT password_hash FROM users WHERE username = ${username}"),
-        ("redis", "HMGET user:${username} password_hash"),
+    for (kind, address, query) in [
+        ("postgres", "127.0.0.1:1", "SELECT password_hash FROM users WHERE username = ${username}"),
+        ("redis", "redis://127.0.0.1:1", "HMGET user:${username} password_hash"),
     ] {
-        let backend = format!("[auth.{kind}]\naddress = '127.0.0.1:1'\nquery = '{query}'");
+        let backend = format!("[auth.{kind}]\naddress = '{address}'\nquery = '{query}'");
         let text = listeners(&["acme", "bolt"], "tcp", "") + &backend;
         assert_needs(&text, TENANT, &format!("tenants.shared_sources={kind}"));
     }

@@ -43,14 +43,16 @@ async fn connection_logs_of_all_nodes_forget_the_tenant() {
 
 #[tokio::test]
 async fn traces_and_dead_letters_forget_the_tenant() {
-    let hook = Recorder::start(|_| 400).await;
+    let hook = Recorder::start(|request| if request.text().contains("invalid") { 400 } else { 200 }).await;
     let options = with_tenants(NodeOptions::single("n1")).set("bridges.out.topic", "['+/orders']");
     let node = Node::start(options.set("bridges.out.address", &format!("http://{}/", hook.address()))).await;
     ctl(&node, "trace start client @acme:acme-1 --name own").await;
     ctl(&node, "trace start topic # --payload --name all").await;
     for tenant in ["acme", "bolt"] {
-        connect(&node, &format!("{tenant}-1")).await.publish("orders", b"x", 1).await;
+        connect(&node, &format!("{tenant}-1")).await.publish("orders", b"invalid", 1).await;
     }
+    // A refused message becomes a dead letter once a later one passes.
+    connect(&node, "cora-1").await.publish("orders", b"fine", 1).await;
     eventually(MAX_WAIT, "both messages are dead letters", async || {
         let letters = ctl(&node, "bridges rejected out").await;
         if letters.contains("acme/") && letters.contains("bolt/") { Ok(()) } else { Err(letters) }
@@ -74,6 +76,9 @@ async fn bans_and_tokens_of_the_former_tenant_end() {
         Connect::v5(id).login(user, &tokens.issue_with(user, &json!({ "org": &id[..4], "iat": issued })))
     };
     let now = || std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for tenant in ["acme", "bolt"] {
+        ctl(&node, &format!("users add carl --tenant {tenant}")).await;
+    }
     for ban in
         ["user ann --tenant acme", "client acme-1 --tenant acme", "client @acme:acme-2", "user ann --tenant bolt"]
     {

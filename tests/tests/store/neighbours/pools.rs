@@ -93,6 +93,7 @@ async fn stored_data_counts_for_its_tenant_whatever_the_mountpoint_is() {
     let mut node = Node::start(options.set("listeners.tcp.default.mountpoint", "")).await;
     assert_eq!(try_retain(&mut connect(&node, "acme-1").await, "bolt/picture", &[b'x'; 5000]).await, 0);
     add_sleeper(&node, "acme-2", "orders").await;
+    connect(&node, "acme-1").await.publish("orders", b"keeps the session", 1).await;
     node.terminate().await;
     *node.options_mut() = node.options_mut().clone().set("listeners.tcp.default.mountpoint", "${tenant}/");
     node.restart().await;
