@@ -42,10 +42,10 @@ async fn clients_and_metrics_show_tenants() {
         first.ctl().run(&[&["clients", "list", "--columns", "clientid,tenant"], options].concat()).await.ok()
     };
     let row = |id, tenant: Option<&str>| json!({"clientid": id, "tenant": tenant});
-    assert_eq!(list(&[]).await, json!([row("a", None), row("b", Some("zeta")), row("c", Some("acme"))]));
-    assert_eq!(list(&["--filter", "tenant=acme"]).await, json!([row("c", Some("acme"))]));
-    assert_eq!(list(&["--sort", "-tenant", "--limit", "1"]).await, json!([row("b", Some("zeta"))]));
-    assert_eq!(first.ctl().run(&["clients", "show", "c"]).await.ok()["tenant"], "acme");
+    assert_eq!(list(&[]).await, json!([row("a", None), row("@acme:c", Some("acme")), row("@zeta:b", Some("zeta"))]));
+    assert_eq!(list(&["--filter", "tenant=acme"]).await, json!([row("@acme:c", Some("acme"))]));
+    assert_eq!(list(&["--sort", "-tenant", "--limit", "1"]).await, json!([row("@zeta:b", Some("zeta"))]));
+    assert_eq!(first.ctl().run(&["clients", "show", "@acme:c"]).await.ok()["tenant"], "acme");
 
     of_acme.publish("t", b"x", 1).await;
     assert_eq!(tests::cluster::metric(second, "tenant.messages_received").await, 1);
