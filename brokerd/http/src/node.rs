@@ -118,15 +118,20 @@ impl Node {
     pub(super) async fn command_here(&self, question: Question) -> Result<Option<Reply>, ApiError> {
         let change = AccessChange::requested(&question);
         let reply = self.command(question, self.local_target())?.all().await?.pop().map(|(_, reply)| reply);
-        if let Some(done) = change.zip(reply.as_ref()).and_then(|(change, reply)| change.outcome(reply).done) {
-            audit::note_done(done);
-        }
+        note_outcome(change, reply.as_ref());
         Ok(reply)
     }
 
     /// Sends a request that changes something.
     pub(super) fn command(&self, question: Question, whom: Target<'_>) -> Result<AnswerPages, ApiError> {
         self.asker.order(request(question, whom, 0)).map(AnswerPages).map_err(|status| from_status(&status))
+    }
+}
+
+/// Adds to the request's audit entry what a change of access has done.
+pub(super) fn note_outcome(change: Option<AccessChange>, reply: Option<&Reply>) {
+    if let Some(done) = change.zip(reply).and_then(|(change, reply)| change.outcome(reply).done) {
+        audit::note_done(done);
     }
 }
 

@@ -421,7 +421,7 @@ pub static AUDIT: List<AuditRow> = List {
         column("by", Text, "`brokerctl`, `api` or `page`", |row, _| (&row.by).into()),
         column("action", Text, "Command or HTTP request", |row, _| (&row.action).into()),
         column("subject", Text, "Changed object; =NAME also finds bulk changes", |row, _| (&row.subject).into()),
-        column("detail", Text, "File or groups of a change of users", |row, _| optional_text(&row.detail)),
+        column("detail", Text, "Tenant, and what changed", |row, _| optional_text(&row.detail)),
         column("done", Flag, "Whether the change succeeded", |row, _| row.failure.is_empty().into()),
         column("failure", Text, "Reason of the failure", |row, _| optional_text(&row.failure)),
         column("status", Number, "HTTP status code", |row, _| match row.status {

@@ -483,7 +483,7 @@ impl ThisNode {
         Answer::Certificates(wire::Certificates { rows, why, ticket_keys })
     }
 
-    fn allows_unrestricted(&self) -> bool {
+    pub(super) fn allows_unrestricted(&self) -> bool {
         self.settings().iter().any(|setting| setting.key == "auth.unrestricted_users" && setting.value == "true")
     }
 

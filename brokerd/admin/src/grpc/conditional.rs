@@ -96,7 +96,9 @@ pub(super) async fn apply(this: &ThisNode, change: &QueryConditionalChange) -> R
 }
 
 async fn current_etag(this: &ThisNode, resource: &Resource) -> Option<String> {
-    let rows = |ask: &IdentityQuestion| match user_list::list(this.identities.as_ref(), ask).answer {
+    let rows = |ask: &IdentityQuestion| match user_list::list(this.identities.as_ref(), ask, this.allows_unrestricted())
+        .answer
+    {
         Some(Reply::Identities(found)) => Some(found.rows),
         _ => None,
     };

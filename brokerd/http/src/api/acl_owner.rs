@@ -181,8 +181,7 @@ impl Owner {
         check_result(execute_if(node, precondition, &self.tenant, What::Delete, &self.name, fill).await?)
     }
 
-    /// With a precondition, the caller has edited the present rules, so those for a user's name stay with the name.
-    /// Otherwise all go to the first row.
+    /// The rules for a user's name stay with the name, because a `deny` among them binds other login sources too.
     pub(super) async fn set_rules(
         self,
         node: &Node,
@@ -194,7 +193,7 @@ impl Owner {
             return Ok(());
         }
         let split = match &*self.rows {
-            [(_, user), (_, name)] if precondition.is_some() => count_of_name(&lines, own_rules(name), own_rules(user)),
+            [(_, user), (_, name)] => count_of_name(&lines, own_rules(name), own_rules(user)),
             _ => 0,
         };
         let of_first_row = lines.split_off(split);

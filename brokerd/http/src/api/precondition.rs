@@ -1,5 +1,6 @@
 //! The headers `ETag` and `If-Match`, with which a caller avoids undoing a change that it has not seen.
 
+use brokerd_admin::grpc::AccessChange;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderValue, IF_MATCH};
 use proto::admin::node_answer::Answer as Reply;
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use crate::answer::{Answer, ApiError};
 use crate::call::Call;
-use crate::node::Node;
+use crate::node::{Node, note_outcome};
 
 pub(super) fn with_etag(mut answer: Answer, etag: &str) -> Answer {
     answer.headers_mut().extend(HeaderValue::from_str(&format!("\"{etag}\"")).map(|value| (ETAG, value)));
@@ -72,6 +73,7 @@ pub(super) async fn send(
     order: Question,
 ) -> Result<Option<Reply>, ApiError> {
     let Some(Precondition { resource, etag }) = precondition else { return node.command_here(order).await };
+    let requested = AccessChange::requested(&order);
     let mut change = QueryConditionalChange::default();
     (change.resource, change.etag) = (Some(resource), etag);
     change.order = Some(NodeQuestion { question: Some(order) });
@@ -79,6 +81,9 @@ pub(super) async fn send(
         node.asker.change_conditionally(change).await.map_err(|why| ApiError::unavailable("NODE_DOWN", why))?;
     match answer.ok_or_else(outdated)?.answer {
         Some(Reply::Error(why)) => Err(ApiError::bad_request(why)),
-        reply => Ok(reply),
+        reply => {
+            note_outcome(requested, reply.as_ref());
+            Ok(reply)
+        }
     }
 }

@@ -63,7 +63,7 @@ async function certificates() {
 }
 
 const WORDS = new Map(Object.entries({
-  dashboard: 'created a login link', 'post /login': 'logged in', 'post /logout': 'logged out', 'delete /clients/{}': 'ended the session of', 'post /clients/{}/disconnect': 'disconnected', 'delete /clients/{}/mqueue_messages': 'purged the queue of', 'post /clients/kickout/bulk': 'ended the sessions of', 'post /clients/{}/subscribe': 'subscribed', 'post /clients/{}/unsubscribe': 'unsubscribed',
+  dashboard: 'created a login link', 'post /login': 'logged in', 'post /logout': 'logged out', 'delete /tenants/{}': 'deleted the tenant', 'delete /clients/{}': 'ended the session of', 'post /clients/{}/disconnect': 'disconnected', 'delete /clients/{}/mqueue_messages': 'purged the queue of', 'post /clients/kickout/bulk': 'ended the sessions of', 'post /clients/{}/subscribe': 'subscribed', 'post /clients/{}/unsubscribe': 'unsubscribed',
   'post /authentication/{}/users': 'added user', 'put /authentication/{}/users/{}': 'changed user', 'delete /authentication/{}/users/{}': 'deleted user', 'post /authentication/{}/users/{}/credentials': 'created a secret for', 'delete /authentication/{}/users/{}/credentials/{}': 'revoked a secret of', 'post /api_key': 'added key', 'put /api_key/{}': 'changed key', 'delete /api_key/{}': 'deleted key', 'post /users': 'added login', 'put /users/{}': 'changed login', 'delete /users/{}': 'deleted login',
   'post /banned': 'banned', 'delete /banned/{}/{}': 'lifted the ban on', 'post /authorization/sources/{}/rules/{}': 'added rules', 'put /authorization/sources/{}/rules/{}/{}': 'changed rules', 'delete /authorization/sources/{}/rules/{}': 'removed rules', 'delete /authorization/sources/{}/rules/{}/{}': 'removed rules',
   'post /rules': 'added rule', 'put /rules/{}': 'changed rule', 'delete /rules/{}': 'deleted rule', 'put /rules/{}/metrics/reset': 'reset the counts of rule', 'post /rule_try': 'tried a rule on live traffic',
@@ -88,7 +88,7 @@ async function audit(_, query) {
   const search = form((given) => {
     location.hash = at({ subject: String(given.get('subject')).trim() });
   }, h('label', null, 'Changed user, client or other name (* matches any text)', h('input', { name: 'subject', value: subject, type: 'search', autocomplete: 'off', autocapitalize: 'none', spellcheck: 'false' })), h('button', { class: 'main' }, 'Search'));
-  const rows = data.map((/** @type {any} */ it) => h('tr', null, h('td', { class: 'small name' }, when(it.created_at)), h('td', { class: 'wide' }, deed(it), it.detail && h('span', { class: 'small' }, ' (', foreign(it.detail), ')')),
+  const rows = data.map((/** @type {any} */ it) => h('tr', null, h('td', { class: 'small name' }, when(it.created_at)), h('td', { class: 'wide' }, deed(it), it.detail && h('span', { class: 'small' }, ' (', foreign(it.detail, 4000), ')')),
     h('td', null, it.failure ? h('span', { class: 'warn' }, 'failed: ', foreign(it.failure)) : 'done'), h('td', { class: 'small name' }, foreign(it.source_ip)), h('td', { class: 'small name' }, it.node)));
   const to = (/** @type {number} */ number, /** @type {string} */ name) => h('a', { href: at({ subject, page: String(number) }) }, name);
   const pager = h('span', { class: 'row small' }, page > 1 && to(page - 1, 'Newer'), meta.hasnext && to(page + 1, 'Older'));
