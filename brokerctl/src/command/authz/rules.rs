@@ -68,9 +68,8 @@ pub(crate) enum Rules {
     },
     /// Set the rules for all clients, or show them if no file is given
     ///
-    /// These rules are checked last. The file has the format of `auth.acl_file`. If there is at
-    /// least one allow rule, anything not explicitly allowed is denied. Deny rules alone do not
-    /// have this effect. An empty file removes the rules.
+    /// These rules are checked last. The file has the format of `auth.acl_file`. If no rule
+    /// matches, access is denied. An empty file removes the rules.
     #[command(after_help = "Examples:
   brokerctl authz rules all everybody.acl
   brokerctl authz rules all")]
