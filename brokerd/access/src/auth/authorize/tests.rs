@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use proptest::prelude::*;
 
 use super::*;
+use crate::auth::Principal;
 use crate::auth::acl::Acl;
 
 const SELECTORS: [&str; 6] = ["all", "user ann", "user bob", "client c", "client d", "ip 10.0.0.0/8"];
