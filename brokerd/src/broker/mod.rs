@@ -58,6 +58,7 @@ use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{Admin, AdminParts, AlarmHistory, Nodes, ReloadMode, Reloaded, Reloading, ThisNode};
 use brokerd_admin::health::{Health, Readiness, Subject};
 use brokerd_base::alarms::{Board, Repeats};
+use brokerd_base::audit::Audit;
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::metrics::Metrics;
 use brokerd_base::overload::Overload;
@@ -155,6 +156,7 @@ struct NodeParts {
     identities: Option<Identities>,
     stored_rules: Identities,
     stored_settings: Identities,
+    audit: Audit,
     workers: Workers,
     store: Option<Arc<Store>>,
     /// Present if the configuration names a database.
@@ -371,6 +373,7 @@ impl NodeParts {
             alarm_history: AlarmHistory::open(Entry::Alarms.path(data.path()), alarms.clone()),
             stored_rules: Identities::new(&config.node.name, clock.clone()),
             stored_settings: Identities::new(&config.node.name, clock.clone()),
+            audit: Audit::new(Entry::Audit.path(data.path()), metrics.clone()),
             name: config.node.name.clone(),
             generation,
             clock,

@@ -8,8 +8,6 @@ use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{Admin, Asker, BridgeControl, Nodes, ThisNode};
 use brokerd_admin::health::Health;
 use brokerd_admin::history::Histories;
-use brokerd_base::audit::Audit;
-use brokerd_base::datadir::Entry;
 use brokerd_base::{boxed, limits};
 use brokerd_cluster::Cluster;
 use brokerd_config::{self as config, Config, Running};
@@ -281,7 +279,7 @@ fn describe_node(
         .bridging(Some(bridges.clone() as Arc<dyn BridgeControl>))
         .identifying(base.identities.clone())
         .ruling(rules.clone())
-        .auditing(Audit::new(Entry::Audit.path(&config.node.data_dir), base.metrics.clone()))
+        .auditing(base.audit.clone())
         .with_histories(histories.clone())
         .keeping(glue::stored_data(base, importer.clone()))
 }

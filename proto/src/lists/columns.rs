@@ -418,7 +418,7 @@ pub static AUDIT: List<AuditRow> = List {
         column("at", Time, "Time of the request", |row, _| Value::Time(row.at)),
         column("who", Text, "System user, dashboard user, key or token", |row, _| (&row.who).into()),
         column("from", Text, "Address, or `unix`", |row, _| (&row.from).into()),
-        column("by", Text, "`brokerctl`, `api` or `page`", |row, _| (&row.by).into()),
+        column("by", Text, "`brokerctl`, `api`, `page` or `node`", |row, _| (&row.by).into()),
         column("action", Text, "Command or HTTP request", |row, _| (&row.action).into()),
         column("subject", Text, "Changed object; =NAME also finds bulk changes", |row, _| (&row.subject).into()),
         column("detail", Text, "Tenant, and what changed", |row, _| optional_text(&row.detail)),

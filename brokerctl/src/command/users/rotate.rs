@@ -177,11 +177,13 @@ impl Rotate {
     }
 }
 
-/// A device that has moved to certificates gets no secret, even if its certificate is revoked.
+/// A user's first certificate replaces its older secrets. The device gets no new one, even if that certificate is unused or
+/// revoked.
 fn logs_in_with_secret(user: &Identity) -> bool {
     let is_certificate = |one: &&IdentityCredential| matches!(&*one.kind, "certificate" | "public_key");
     let (certificates, secrets): (Vec<_>, Vec<_>) = user.credentials.iter().partition(is_certificate);
-    secrets.iter().any(|one| certificates.is_empty() || one.state == "valid" && one.ends == 0)
+    let first_certificate = certificates.iter().map(|one| one.made).min();
+    secrets.iter().any(|one| first_certificate.is_none_or(|made| one.state == "valid" && one.made > made))
 }
 
 fn file_error(path: &Path, error: &std::io::Error) -> Failure {

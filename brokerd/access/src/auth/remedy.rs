@@ -122,6 +122,9 @@ impl Policy {
         let to = match &place {
             RulePlace::Backend(section) => return format!("allow it in `{section}`"),
             RulePlace::Groups(_) | RulePlace::NewGroup => "to a group of the user",
+            RulePlace::File if self.acl.is_none() => {
+                "to `auth.acl_file`, which then needs rules for all other clients too"
+            }
             RulePlace::File => "to `auth.acl_file`",
             RulePlace::UserName => "with `brokerctl authz rules user`",
             RulePlace::ClientId => "with `brokerctl authz rules client`",
@@ -151,7 +154,10 @@ impl Policy {
                 command("brokerctl users edit --group GROUP", tenant, user),
             ),
             RulePlace::File if self.acl.is_none() => Remedy::new(
-                format!("No rule allows it: set `auth.acl_file` to a file with the rule {rule}, then reload."),
+                format!(
+                    "No rule allows it: set `auth.acl_file` to a file with the rule {rule}, then reload. \
+                     That file needs rules for all other clients too."
+                ),
                 "brokerctl conf reload",
             ),
             RulePlace::File => Remedy::new(

@@ -98,7 +98,9 @@ pub fn add(row: &mut Row, stamp: Stamp, new: NewCredential) -> Result<(), Refusa
     check_editable(row)?;
     let now = stamp.hlc;
     compact(row, now)?;
-    let standing: Vec<&Credential> = row.credentials.iter().filter(|one| !is_obsolete(row, one, now)).collect();
+    // An expired credential waits for a rollback, but must not keep a leaked one from being replaced.
+    let is_open = |one: &&Credential| one.fate() == Fate::Stands && expiry_of(row, one).is_none_or(|end| now < end);
+    let standing: Vec<&Credential> = row.credentials.iter().filter(is_open).collect();
     let passwords = standing.iter().filter(|one| one.kind == Kind::Password as i32).count();
     let is_password = new.kind == Kind::Password;
     if standing.len() >= MAX_CREDENTIALS || is_password && passwords >= MAX_PASSWORDS {
@@ -133,8 +135,9 @@ const fn is_certificate(kind: Kind) -> bool {
 fn replaced_by(row: &Row, kind: Kind, now: u64) -> Result<Vec<String>, Refusal> {
     let valid = row.credentials.iter().filter(|one| is_valid_at(row, one, now));
     let (certificates, secrets): (Vec<_>, Vec<_>) = valid.partition(|one| is_certificate(one.kind()));
+    let is_leaving = |secret: &&Credential| certificates.iter().any(|one| one.replaces.contains(&secret.id));
     let replaced = match kind {
-        Kind::Secret if secrets.is_empty() && !certificates.is_empty() => return Err(Refusal::HasNoSecret),
+        Kind::Secret if !certificates.is_empty() && secrets.iter().all(is_leaving) => return Err(Refusal::HasNoSecret),
         _ if is_certificate(kind) && !certificates.is_empty() => certificates,
         _ => secrets,
     };

@@ -148,6 +148,16 @@ fn credentials_and_passwords_are_limited() {
 }
 
 #[test]
+fn replaced_passwords_do_not_count_for_the_limit() {
+    let mut row = sensor();
+    for (now, id) in (10..).zip(["p1", "p2", "p3", "p4", "p5"]) {
+        let at_once = Some(Overlap { keep_old: 0, until: now });
+        add(&mut row, stamp(now), NewCredential { kind: credential::Kind::Password, ..secret(id, at_once) }).unwrap();
+        assert_eq!(valid_ids(&row, now), [id]);
+    }
+}
+
+#[test]
 fn replacing_import_is_idempotent() {
     let mut row = sensor();
     let import = |row: &mut Row, now, id: &str, hash: &[u8]| {

@@ -38,7 +38,7 @@ pub struct Change {
     pub who: String,
     /// An address, or `unix`.
     pub from: String,
-    /// `brokerctl`, `api` or `page`.
+    /// `brokerctl`, `api` or `page`; `node` for what the deletion of a tenant entails.
     pub by: String,
     /// For example `clients kick` or `DELETE /clients/{}`.
     pub action: String,

@@ -59,7 +59,7 @@ struct Row<'a> {
 }
 
 fn row<'a>(node: &'a str, row: &'a AuditRow) -> Row<'a> {
-    let request = row.action.split_once(' ').filter(|_| row.by != "brokerctl");
+    let request = row.action.split_once(' ').filter(|_| matches!(&*row.by, "api" | "page"));
     let (method, operation) = match request {
         Some((method, path)) => (Some(method.to_ascii_lowercase()), path),
         None => (None, &*row.action),

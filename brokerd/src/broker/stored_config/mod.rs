@@ -83,7 +83,7 @@ impl StoredConfig {
         base.stored_settings.review_with(Arc::new(TableObserver(Arc::downgrade(&reloader)))).await;
         Arc::new(Self {
             node: base.name.clone(),
-            sweeps: Sweeps::new(reloader.clone(), base.workers.clone(), bridges.clone(), base.identities.clone(), stop),
+            sweeps: Sweeps::new(base, reloader.clone(), bridges.clone(), stop),
             leftovers: Leftovers::new(base, reloader.clone(), cluster.clone()),
             reloader,
             workers: base.workers.clone(),

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use brokerd_access::auth::tenant_client_id;
 use brokerd_access::identities::{Banned, Identities, Key, Kind, bans, orders};
+use brokerd_base::audit::{Audit, Change};
+use brokerd_base::time::wall_millis;
 use brokerd_config::TenantRoots;
 use brokerd_config::internal::DELETION_PREFIX;
 use brokerd_connectors::Bridges;
@@ -18,6 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
+use crate::broker::NodeParts;
 use crate::broker::reload::Reloader;
 
 /// A count ends after this time, because it may have to read large histories.
@@ -93,19 +96,20 @@ pub(super) struct Sweeps {
     workers: Workers,
     bridges: Arc<Bridges>,
     users: Option<Identities>,
+    audit: Audit,
     stop: CancellationToken,
     deletions: Arc<Mutex<BTreeMap<String, Deletion>>>,
 }
 
 impl Sweeps {
     pub(super) fn new(
+        base: &NodeParts,
         reloader: Arc<Reloader>,
-        workers: Workers,
         bridges: Arc<Bridges>,
-        users: Option<Identities>,
         stop: CancellationToken,
     ) -> Self {
-        Self { reloader, workers, bridges, users, stop, deletions: Arc::default() }
+        let (workers, users, audit) = (base.workers.clone(), base.identities.clone(), base.audit.clone());
+        Self { reloader, workers, bridges, users, audit, stop, deletions: Arc::default() }
     }
 
     pub(super) async fn count(&self, tenant: &str) -> Progress {
@@ -159,7 +163,7 @@ impl Sweeps {
         };
         Box::pin(data.run()).await?;
         if let Some(table) = &self.users {
-            UserSweep { table, sweep }.run_all(tenant, found).await?;
+            UserSweep { table, audit: &self.audit, sweep }.run_all(tenant, found).await?;
         }
         match sweep {
             Sweep::Count => Ok(()),
@@ -187,6 +191,7 @@ impl Sweeps {
 /// Revoked tokens stay, because a token without `iat` would be valid again.
 struct UserSweep<'a> {
     table: &'a Identities,
+    audit: &'a Audit,
     sweep: Sweep,
 }
 
@@ -226,15 +231,32 @@ impl UserSweep<'_> {
         if keys.is_empty() {
             return Ok(0);
         }
-        let table = self.table.clone();
+        let (table, asked) = (self.table.clone(), keys.clone());
         let delete = |key: &Key, row: &mut _, stamp| {
             if key.kind == Kind::Ban { bans::lift(row, stamp) } else { orders::delete(row) }
         };
         let deleting = async move { table.change_all(&keys, delete).await };
         let (results, nodes) = self.table.spawn(deleting).await.map_err(|error| error.to_string())?;
+        let deleted = asked.iter().zip(&results).filter(|(_, result)| result.is_ok()).map(|(key, _)| key);
+        self.audit_users(&deleted.filter(|key| key.kind == Kind::Identity).collect::<Vec<_>>());
         match nodes.into_iter().next().and_then(|own| own.error) {
             Some(error) => Err(format!("cannot delete users: {error}")),
             None => Ok(results.iter().filter(|result| result.is_ok()).count()),
         }
+    }
+
+    /// The operator's own entry names only the tenant, but a search for a user must find its end.
+    fn audit_users(&self, users: &[&Key]) {
+        let Some(first) = users.first() else { return };
+        self.audit.note(Change {
+            at: wall_millis(),
+            who: "brokerd".into(),
+            by: "node".into(),
+            action: "users delete".into(),
+            subject: if users.len() == 1 { first.name.to_string() } else { format!("{} users", users.len()) },
+            detail: format!("tenant {}, user deleted with its tenant", first.tenant),
+            names: users.iter().map(|key| key.name.to_string()).collect(),
+            ..Change::default()
+        });
     }
 }

@@ -112,11 +112,18 @@ impl<'a> OpenChoices<'a> {
     fn refusal(&self, what: &str) -> Option<String> {
         let keys = |mountpoint: &str, are_separate: bool| {
             let mountpoints = self.mountpoints.iter().map(|key| format!("`{key} = \"{mountpoint}\"`"));
-            let client_ids = self.has_client_ids.then(|| format!("`{SEPARATE_CLIENT_IDS} = {are_separate}`"));
+            // The sessions that need this key may be on other nodes, so one refusal names it too.
+            let client_ids = self
+                .extensions
+                .tenants
+                .are_separate_ids_implied
+                .then(|| format!("`{SEPARATE_CLIENT_IDS} = {are_separate}`"));
             mountpoints.chain(client_ids).collect::<Vec<_>>().join(", ")
         };
         let consequence = match self.mountpoints.is_empty() {
-            true => "their clients get new sessions, and their queues when they subscribe again",
+            true => {
+                "their clients get new sessions, and their queues when they subscribe again with the same mountpoint"
+            }
             false => "their clients get new sessions, without their queues and retained messages",
         };
         (self.has_client_ids || !self.mountpoints.is_empty()).then(|| {

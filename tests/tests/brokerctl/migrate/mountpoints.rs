@@ -87,6 +87,7 @@ async fn inexact_separation_closes_the_listeners() {
         (format!("{NAMESPACE}\nzones.default.mqtt.client_attrs_init = []"), "", "one value for all zones"),
         (OVERRIDE.to_owned(), "", "only by tenant"),
         (format!("{NAMESPACE}\n{OVERRIDE}"), "", "its own topics"),
+        (format!("{by_id}\n{}", tenants.replace("username", "cn")), "", "valid in every tenant"),
         (tenants.clone(), r#"{deny, {client, "a-gw"}}."#, "uses the client id"),
         (tenants, r#"{allow, all, all, ["${clientid}"]}."#, "uses the client id"),
     ] {

@@ -66,7 +66,7 @@ async fn connect(
 
 #[tokio::test]
 async fn rotation_of_secrets_leaves_certificates_alone() {
-    let (node, directory) = start(NodeOptions::single("n1"), &["gateway", "meter"]).await;
+    let (node, directory) = start(NodeOptions::single("n1"), &["gateway", "meter", "moving"]).await;
     let file = |name: &str| directory.path().join(name).display().to_string();
     let ctl = async |words: &[&str]| node.ctl().run(words).await;
     ctl(&["groups", "set", "devices"]).await.ok();
@@ -74,13 +74,17 @@ async fn rotation_of_secrets_leaves_certificates_alone() {
         ctl(&["users", "add", name, "--group", "devices", "--certificate", &file(&format!("{name}.pem"))]).await.ok();
     }
     ctl(&["users", "add", "pump", "--group", "devices"]).await.ok();
+    ctl(&["users", "add", "moving", "--group", "devices"]).await.ok();
+    ctl(&["users", "rotate", "moving", "--certificate", &file("moving.pem")]).await.ok();
     std::fs::write(file("users.csv"), "user_id,password\nmeter,word\n").unwrap();
     ctl(&["users", "import", &file("users.csv"), "--replace", "--group", "devices"]).await.ok();
 
-    let single = ctl(&["users", "rotate", "gateway"]).await;
-    assert!(single.code == 1 && single.stderr.contains("no secret to rotate"), "{single:?}");
+    for name in ["gateway", "moving"] {
+        let single = ctl(&["users", "rotate", name]).await;
+        assert!(single.code == 1 && single.stderr.contains("no secret to rotate"), "{single:?}");
+    }
     let group = ctl(&["users", "rotate", "--group", "devices", "--secrets", &file("new"), "--at-latest", "0s"]).await;
-    assert!(group.code == 0 && group.stderr.contains("1 users are unchanged"), "{group:?}");
+    assert!(group.code == 0 && group.stderr.contains("2 users are unchanged"), "{group:?}");
     let secrets = std::fs::read_to_string(file("new")).unwrap();
     assert_eq!(["gateway", "meter", "pump"].map(|name| secrets.contains(&format!("\"{name}\""))), [false, true, true]);
     for name in ["gateway", "meter"] {

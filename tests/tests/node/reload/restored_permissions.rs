@@ -49,6 +49,19 @@ async fn subscription_resumes_after_a_brief_denial() {
 }
 
 #[tokio::test]
+async fn offline_member_keeps_its_jobs_through_a_denial() {
+    let files = AuthFiles::new(&["ann"], RULES);
+    let node = Node::start(files.node()).await;
+    let mut client = Raw::connect(node.mqtt(), &collector()).await;
+    client.subscribe("$share/g/meters/#", 1).await;
+    client.disconnect().await;
+    publish(&node, "job").await;
+    reload(&node, &files, MISTAKE).await;
+    reload(&node, &files, RULES).await;
+    assert_eq!(Raw::connect(node.mqtt(), &collector()).await.receive().await.text(), "job");
+}
+
+#[tokio::test]
 async fn offline_client_keeps_its_queue_through_a_denial_and_a_restart() {
     let files = AuthFiles::new(&["ann"], RULES);
     let mut node = Node::start(files.node().set("persistence.backend", "disk")).await;

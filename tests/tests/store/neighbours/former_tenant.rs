@@ -87,6 +87,8 @@ async fn bans_and_tokens_of_the_former_tenant_end() {
     let earlier = now() - 60;
     assert_eq!(code(&node, &login("acme-3", "bob", earlier)).await, 0);
     delete_acme(&node).await;
+    let audit = ctl(&node, "audit list --filter subject=carl").await;
+    assert!(audit.contains("tenant acme, user deleted with its tenant"), "{audit}");
     for (connect, wanted) in [
         (login("acme-1", "ann", now()), 0),
         (login("acme-2", "bob", now()), 0),

@@ -164,6 +164,12 @@ impl<'a> Scopes<'a> {
                 "a tenant needs its own topics in brokerd: put the attribute into the `mountpoint` of each listener";
             listener.close(report, self.config.place_of(OVERRIDE), &format!("`{OVERRIDE}`: {why}"));
         }
+        if logins.has_external_sources() && self.attributes.iter().any(|it| it.name == tenant && it.from != "username")
+        {
+            let why = "a token or a backend's password would be valid in every tenant. Set `auth.jwt.tenant`, add \
+                       ${tenant} to the backend's request, or list the source in `tenants.shared_sources`";
+            listener.close(report, self.config.place_of(OVERRIDE), &format!("`{OVERRIDE}`: {why}"));
+        }
     }
 
     fn check_mountpoint<'t>(&self, text: &'t str, logins: &Authentication<'_>) -> Result<Vec<&'t str>, &'static str> {

@@ -113,11 +113,11 @@ impl Authorizer {
         now: Time,
         findings: &mut ReviewOutcome,
     ) -> Vec<Granted> {
-        // Only the store knows which unloaded messages belong to a group. The other members must get them, so a shared
-        // subscription is suspended only when its client returns.
-        let is_unloaded = entry.conn.is_none() && entry.session.waiting(0).any(|(.., body)| body.is_none());
+        // The jobs of a suspended member are lost if its group has no other. An offline member passes its jobs on anyway, so
+        // its shared subscriptions are suspended only when it returns.
+        let is_offline = entry.conn.is_none();
         let (known, mut denied, mut causes) = (cached_answers(entry, offline, now), Vec::new(), Vec::new());
-        for granted in entry.session.subscriptions().filter(|granted| !(is_unloaded && granted.is_shared())) {
+        for granted in entry.session.subscriptions().filter(|granted| !(is_offline && granted.is_shared())) {
             let check = entry.access_check(Action::Subscribe(granted.plain()), granted.options.qos, false);
             if findings.record(self.policy.recheck(&check, known)) {
                 denied.push(granted.clone());
