@@ -11,7 +11,10 @@ async fn run_as_table(node: &Node, line: &str) -> CtlOutput {
 }
 
 fn with_users(options: NodeOptions) -> NodeOptions {
-    options.set("auth.identities", "true").set("listeners.tcp.default.allow_anonymous", "true")
+    options
+        .set("auth.identities", "true")
+        .set("listeners.tcp.default.allow_anonymous", "true")
+        .set("authz.no_match", "allow")
 }
 
 /// `nosuch` is the unknown name. `DIR` contains the files `names`, `users.csv`, `root.csv` and `rules`.

@@ -8,7 +8,10 @@ use tests::raw::Raw;
 #[tokio::test]
 async fn new_client_rules_apply_on_every_node() {
     let open = |options: tests::node::NodeOptions| {
-        options.set("auth.identities", "true").set("listeners.tcp.default.allow_anonymous", "true")
+        options
+            .set("auth.identities", "true")
+            .set("listeners.tcp.default.allow_anonymous", "true")
+            .set("authz.no_match", "allow")
     };
     let cluster = Cluster::start_with(2, open).await;
     let [first, second] = &cluster.nodes[..] else { panic!("two nodes") };

@@ -32,7 +32,10 @@ async fn add_with_action(node: &Node, id: &str, action: &str) -> CtlOutput {
 }
 
 fn with_users(options: NodeOptions, has_users: &str) -> NodeOptions {
-    options.set("auth.identities", has_users).set("listeners.tcp.default.allow_anonymous", "true")
+    options
+        .set("auth.identities", has_users)
+        .set("listeners.tcp.default.allow_anonymous", "true")
+        .set("authz.no_match", "allow")
 }
 
 /// The topics of the outputs for one message at this node. A last message shows that no further output follows.

@@ -28,6 +28,10 @@ fn rule(permission: &str, action: &str, topic: &str) -> Value {
 async fn client_id_rules_apply_at_once() {
     let node = start_node().await;
     let api = api_as(&node, "security");
+    assert_eq!(
+        api.call("POST", ALL_RULES_PATH, Some(json!({ "rules": [rule("allow", "all", "#")] }))).await.status,
+        204
+    );
     let mut pump = Raw::connect(node.mqtt(), &Connect::v5("pump 7")).await;
     let mut fan = Raw::connect(node.mqtt(), &Connect::v5("fan")).await;
     let own = [rule("allow", "all", "pumps/${clientid}/#"), rule("deny", "subscribe", "pumps/#")];
@@ -96,7 +100,7 @@ async fn user_rules_need_no_database_user() {
     let mut clients = [Raw::connect(node.mqtt(), &ann).await, Raw::connect(node.mqtt(), &bob).await];
     let list =
         ["ann", "bob"].map(|name| json!({ "username": name, "rules": [rule("allow", "all", "own/${username}")] }));
-    assert_eq!(clients[0].subscribe("plant", 0).await, 0);
+    assert_eq!(clients[0].subscribe("own/ann", 0).await, 0x87);
     assert_eq!(api.call("POST", USER_RULES_PATH, Some(json!(list))).await.status, 204);
     assert_eq!(api.call("POST", USER_RULES_PATH, Some(json!(list))).await.code(), "ALREADY_EXISTS");
     for (client, topic) in clients.iter_mut().zip(["own/ann", "own/bob"]) {
@@ -115,8 +119,11 @@ async fn user_rules_need_no_database_user() {
     let other = json!({ "rules": [rule("allow", "all", "plant")] });
     assert_eq!(api.call("PUT", &one, Some(other)).await.status, 204);
     assert!(!may("own/bob").await && may("plant").await, "they are replaced");
+    assert_eq!(clients[1].subscribe("plant", 0).await, 0, "they stay with the name");
 
     let rules = files.rules().display().to_string();
+    files.write_rules("allow all all plant");
+    node.ctl().run(&["users", "rules", "bob", &rules]).await.ok();
     files.write_rules("allow all all more");
     node.ctl().run(&["authz", "rules", "user", "bob", &rules]).await.ok();
     let listed = node.ctl().run(&["authz", "rules", "list"]).await.ok();
@@ -131,7 +138,7 @@ async fn user_rules_need_no_database_user() {
     assert_eq!(api.call("DELETE", &format!("{ACCOUNTS}/bob"), None).await.status, 204);
     assert_eq!(api.get(&one).await.code(), "NOT_FOUND", "a later user must not inherit them");
     assert_eq!(api.call("DELETE", &format!("{USER_RULES_PATH}/ann"), None).await.status, 204);
-    assert_eq!(clients[0].subscribe("plant", 0).await, 0);
+    assert_eq!([clients[0].subscribe("own/ann", 0).await, clients[0].subscribe("plant", 0).await], [0x87; 2]);
 }
 
 #[tokio::test]
@@ -142,7 +149,7 @@ async fn global_rules_apply_last() {
     assert_eq!(api.get(ALL_RULES_PATH).await.json, json!({ "rules": [] }));
     let post = async |rules: &[Value]| api.call("POST", ALL_RULES_PATH, Some(json!({ "rules": rules }))).await.status;
     assert_eq!(post(&[rule("deny", "all", "secret/#")]).await, 204);
-    assert_eq!((client.subscribe("secret/1", 0).await, client.subscribe("plant", 0).await), (0x87, 0));
+    assert_eq!((client.subscribe("secret/1", 0).await, client.subscribe("plant", 0).await), (0x87, 0x87));
     assert_eq!(post(&[rule("allow", "all", "plant")]).await, 204, "they are replaced");
     assert_eq!((client.subscribe("secret/1", 0).await, client.subscribe("plant", 0).await), (0x87, 0));
     let own = json!([{ "clientid": "c", "rules": [rule("allow", "all", "secret/1")] }]);
@@ -153,7 +160,7 @@ async fn global_rules_apply_last() {
     for _ in 0..2 {
         assert_eq!(api.call("DELETE", ALL_RULES_PATH, None).await.status, 204);
     }
-    assert_eq!(next.subscribe("secret/1", 0).await, 0);
+    assert_eq!([next.subscribe("secret/1", 0).await, next.subscribe("plant", 0).await], [0x87; 2]);
     assert_eq!(api.call("POST", ALL_RULES_PATH, Some(json!([]))).await.status, 400);
     assert_eq!(api.call("DELETE", CLIENT_RULES_PATH, None).await.code(), "NOT_FOUND");
     let log = api.get("/api/v5/audit?http_method=post").await.json["data"].clone();

@@ -71,6 +71,7 @@ async fn acknowledged_publish_survives_restart() {
 async fn delayed_message_outlives_restart() {
     let doors = Logins::new();
     let options = NodeOptions::single("n1").set("persistence.backend", "disk").set("auth.identities", "true");
+    let options = options.set("authz.no_match", "allow");
     let mut node = Node::start(doors.enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
     let api = api_as(&node, "administrator");
     let rules = json!({ "rules": [{ "topic": "later", "permission": "deny", "action": "publish" }] });

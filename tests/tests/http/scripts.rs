@@ -80,7 +80,7 @@ async fn script_provisions_users_and_rules() {
 #[tokio::test]
 async fn exporter_finds_its_metrics() {
     let doors = Logins::new();
-    let options = NodeOptions::single("n1").set("auth.identities", "true");
+    let options = NodeOptions::single("n1").set("auth.identities", "true").set("authz.no_match", "allow");
     let node = Node::start(doors.enable_http(options.set("listeners.tcp.default.allow_anonymous", "true"))).await;
     let mut client = Raw::connect(node.mqtt(), &Connect::v5("one")).await;
     client.subscribe("a", 0).await;

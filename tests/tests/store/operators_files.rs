@@ -50,7 +50,10 @@ fn assert_unharmed(root: &Path) {
 fn options(options: NodeOptions, root: &Path) -> NodeOptions {
     let data = root.join(&options.name).display().to_string();
     let options = options.set("node.data_dir", &data).set("http.listen", "127.0.0.1:0");
-    options.set("auth.identities", "true").set("listeners.tcp.default.allow_anonymous", "true")
+    options
+        .set("auth.identities", "true")
+        .set("listeners.tcp.default.allow_anonymous", "true")
+        .set("authz.no_match", "allow")
 }
 
 #[tokio::test]

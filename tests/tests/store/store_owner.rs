@@ -79,7 +79,8 @@ async fn renamed_node_publishes_the_wills_and_delayed_messages_of_its_former_nam
 #[tokio::test]
 async fn replacement_without_the_bans_is_refused_until_the_record_is_deleted() {
     let store = StoreServer::start(Backend::Redis);
-    let options = |name| store.options(NodeOptions::single(name)).set("auth.identities", "true");
+    let options =
+        |name| store.options(NodeOptions::single(name)).set("auth.identities", "true").set("authz.no_match", "allow");
     let mut node = Node::start(options("n1").set("listeners.tcp.default.allow_anonymous", "true")).await;
     queue_command(&node).await;
     node.ctl().run(&["banned", "add", "ip", "127.0.0.2"]).await.ok();

@@ -36,6 +36,7 @@ async fn setting(node: &Node, key: &str) -> [String; 2] {
 fn with_tenants(options: NodeOptions) -> NodeOptions {
     options
         .set("auth.identities", "true")
+        .set("authz.no_match", "allow")
         .set("client_attrs", "[{name='org',from='clientid',regex='^([a-z]+)-'}]")
         .set("listeners.tcp.default.allow_anonymous", "true")
         .set("listeners.tcp.default.tenant", "${client_attrs.org}")

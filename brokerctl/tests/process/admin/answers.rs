@@ -286,7 +286,7 @@ async fn auth_reload_reports_each_node() {
     let cluster = Cluster::start(1, vec![("b", Peer::Answers(1))]).await;
     let ran = cluster.run("auth reload").await;
     assert_code(&ran, 0);
-    let line = "2 users, 3 rules; 1 sessions and 4 subscriptions ended";
+    let line = "2 users, 3 rules; 1 sessions ended, 4 subscriptions suspended";
     assert_eq!(ran.out, format!("a: {line}\nb: {line}\n"));
     let ran = cluster.run("-o json auth reload --node b").await;
     assert_eq!(ran.json()["b"]["subscriptions.revoked"], 4);

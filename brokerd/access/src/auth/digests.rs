@@ -200,8 +200,10 @@ mod tests {
     /// A literal, because nodes of other versions compute these digests too.
     #[test]
     fn digests_keep_their_values() {
-        let mut all =
-            digests("listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny");
+        let mut all = digests(
+            "listeners.tcp.a.tenant=acme;listeners.tcp.a.mountpoint=t/${tenant}/;authz.no_match=deny;\
+             auth.enforce_clientid_override=false",
+        );
         for key in ["auth.strict", "auth.lower_case_hashes", "auth.jwt.verify_iat"] {
             assert_eq!(all.remove(key).unwrap(), digest_of(["false"]));
         }
