@@ -73,6 +73,7 @@ async fn namespaces_become_tenants() {
 #[tokio::test]
 async fn inexact_separation_closes_the_listeners() {
     let by_id = format!("{DATABASE}\nauthentication.1.user_id_type = clientid");
+    let service = r#"authentication = [{mechanism = password_based, backend = http, method = post, url = "http://127.0.0.1:1", body {u = "${username}", p = "${password}"}}]"#;
     let tenants = format!("{NAMESPACE}\n{OVERRIDE}\n{MOUNTED}");
     let mountpoint = |text: &str| format!("listeners.tcp.default.mountpoint = \"{text}\"");
     for (settings, rules, reason) in [
@@ -87,7 +88,7 @@ async fn inexact_separation_closes_the_listeners() {
         (format!("{NAMESPACE}\nzones.default.mqtt.client_attrs_init = []"), "", "one value for all zones"),
         (OVERRIDE.to_owned(), "", "only by tenant"),
         (format!("{NAMESPACE}\n{OVERRIDE}"), "", "its own topics"),
-        (format!("{by_id}\n{}", tenants.replace("username", "cn")), "", "valid in every tenant"),
+        (format!("{service}\n{}", tenants.replace("username", "cn")), "", "valid in every tenant"),
         (tenants.clone(), r#"{deny, {client, "a-gw"}}."#, "uses the client id"),
         (tenants, r#"{allow, all, all, ["${clientid}"]}."#, "uses the client id"),
     ] {

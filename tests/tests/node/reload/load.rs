@@ -67,7 +67,10 @@ async fn send_and_check_numbers(mut writer: Raw, mut reader: Raw, topic: String,
 #[tokio::test]
 async fn reloads_under_load_keep_messages_and_clients() {
     let mut seed = Rng::from_env("reloads");
-    let files = [AuthFiles::new(&["ann"], "allow all all #"), AuthFiles::new(&["ann", "bob"], "allow user ann all #")];
+    let files = [AuthFiles::new(&["ann"], "allow all all #"), AuthFiles::new(&[], "allow user ann all #")];
+    // Another hash would close the connections of `ann`.
+    std::fs::copy(files[0].passwords(), files[1].passwords()).unwrap();
+    files[1].write_users(&["ann", "bob"]);
     let logins = Logins { files, tokens: Tokens::default() };
     let nodes = ConfiguredNode::pair(&configuration(&mut seed, &logins, false)).await;
     let mut addresses = Vec::new();

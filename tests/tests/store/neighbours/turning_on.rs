@@ -170,7 +170,7 @@ async fn old_message_makes_the_operator_choose() {
         Raw::connect(node.mqtt(), &login).await.publish_retained(topic, b"x", 1).await;
         node.terminate().await;
         let said = refused_start(&mut node, defaults).await;
-        assert!(names_all(&said, MOUNTPOINT_CHOICES) && !said.contains(SEPARATE_IDS), "{topic}: {said}");
+        assert!(names_all(&said, MOUNTPOINT_CHOICES) && said.contains(SEPARATE_IDS), "{topic}: {said}");
     }
 }
 

@@ -6,17 +6,16 @@ use std::path::{Path, PathBuf};
 use super::super::lines::read_text;
 use super::super::report::{Location, Remark};
 use super::assignments::unquoted;
-use super::env_file::EnvFile;
 
 const STEMS: [&str; 2] = ["compose", "docker-compose"];
 
 /// Compose chooses its files by itself, unless its command names them. So only the operator knows which apply.
-pub(super) fn unread(file: &Path, named: &[EnvFile]) -> Option<Remark> {
+pub(super) fn unread(file: &Path, named: &[&Path]) -> Option<Remark> {
     let stem = STEMS.iter().position(|stem| file.file_stem().is_some_and(|own| own == *stem))?;
     let overrides = STEMS.iter().map(|stem| format!("{stem}.override"));
     let stems = overrides.chain(STEMS[..=stem].iter().map(|stem| (*stem).to_owned()));
     let names = stems.flat_map(|stem| ["yml", "yaml"].map(|ending| format!("{stem}.{ending}")));
-    let is_unread = |path: &PathBuf| path.exists() && !named.iter().any(|it| it.path.file_name() == path.file_name());
+    let is_unread = |path: &PathBuf| path.exists() && !named.iter().any(|it| it.file_name() == path.file_name());
     let unread = names.chain(selected_names(file)).map(|name| file.with_file_name(name)).find(is_unread)?;
     let why = "Compose may read this file, which may contain restrictions. Give the output of `docker compose config` in \
                --env instead, with the options that start EMQX";

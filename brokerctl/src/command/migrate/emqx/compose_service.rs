@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::environment::is_setting;
 use super::images::{is_emqx, is_official, may_be_emqx};
 use super::interpolation;
 use super::main_file::{Supplier, is_own_command};
 use super::mounts::Declared;
-use super::variables::{OTHER_SOURCE, PREFIX, Variable, Variables, text_of};
+use super::variables::{OTHER_SOURCE, PREFIX, Variable, Variables, is_setting, text_of};
 use super::yaml::{Content, Invalid, Yaml};
 
 /// Unlike the variables alone, this also has the ports and the image.

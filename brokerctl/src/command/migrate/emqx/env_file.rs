@@ -2,11 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use files::Others;
+
 use super::compose::ComposeFile;
 use super::releases::Releases;
 use super::variables::Variables;
 use super::yaml::{Invalid, Yaml};
-use super::{assignments, images, manifest, sources};
+use super::{assignments, hocon, images, manifest};
 use crate::failure::Failure;
 
 pub(super) struct EnvFile {
@@ -33,7 +35,7 @@ pub(super) enum Format {
 
 impl EnvFile {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        Self::parse(&sources::read(path)?, path)
+        Self::parse(&read_settings(path)?, path)
     }
 
     pub(super) fn parse(text: &str, path: &Path) -> Result<Self, Failure> {
@@ -80,6 +82,11 @@ impl EnvFile {
         let is_silent = self.variables.list.is_empty() && self.variables.gaps.is_empty() && self.releases.is_empty();
         is_silent && !matches!(self.format, Format::Compose(_) | Format::Printed)
     }
+}
+
+pub(super) fn read_settings(file: &Path) -> Result<String, Failure> {
+    let text = files::read_text(file, hocon::MAX_BYTES as u64, Others::ReadAndWrite);
+    text.map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
 }
 
 /// The first line decides, so that YAML with a mistake is never taken for a list of assignments.

@@ -8,13 +8,7 @@ use super::hocon::Document;
 use super::known::OPERATIONAL_SECTIONS;
 use super::leftovers::is_top_level_key;
 use super::node::{Node, Value};
-use super::variables::{PREFIX, Variable, VariableValue};
-
-const MAX_KEYS: usize = 32;
-/// These names without `__` are read whatever their value. Others, such as `EMQX_LOG_DIR`, are for start scripts, unless
-/// their value is an object or a list.
-const ROOT_KEYS: [&str; 7] =
-    ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
+use super::variables::{PREFIX, ROOT_KEYS, Variable, VariableValue, is_setting, keys};
 
 /// The nodes of a cluster differ in these. The first service of a Compose file is migrated.
 const NODE_VARIABLES: [&str; 6] =
@@ -119,17 +113,4 @@ impl Environment {
         })?;
         Some((vec!["node".into(), "name".into()], Node::new(place, Value::Text(name))))
     }
-}
-
-pub(super) fn is_setting(name: &str, value: &str) -> bool {
-    match &keys(name)[..] {
-        [] => false,
-        [root] => ROOT_KEYS.contains(&&**root) || value.starts_with(['{', '[']),
-        _ => true,
-    }
-}
-
-fn keys(name: &str) -> Vec<String> {
-    let name = name.strip_prefix(PREFIX).unwrap_or(name).to_lowercase();
-    name.splitn(MAX_KEYS, "__").filter(|key| !key.is_empty()).map(str::to_owned).collect()
 }

@@ -12,6 +12,7 @@ mod bans;
 mod cluster;
 mod common_names;
 mod compose;
+mod compose_container;
 mod compose_files;
 mod compose_service;
 mod connection;
@@ -63,7 +64,7 @@ use std::path::PathBuf;
 
 use self::archive::{Survey, is_archive};
 use self::authorization::RuleFiles;
-use self::compose::Container;
+use self::compose_container::Container;
 use self::context::EmqxContext;
 use self::env_file::EnvFile;
 use self::releases::{Releases, Version};
@@ -154,7 +155,8 @@ impl Emqx {
         let archive = archive.as_ref();
         let main = layers::main_file(if files.is_empty() { &archives } else { &files });
         let env_files = &self.env.iter().map(|file| EnvFile::read(file)).collect::<Result<Vec<_>, _>>()?;
-        let Container { ports, mounts, supplier, gaps: container_gaps } = compose::container(env_files, &main);
+        let Container { ports, mounts, supplier, gaps: container_gaps } =
+            compose_container::container(env_files, &main);
         let paths = Paths::new(&sources::in_etc(&main), self.mappings, "/opt/emqx/etc").with_mounts(mounts, &main);
         let (top, mut report) = (Location { file: main.display().to_string(), line: 1 }, Report::default());
         let stated = context::stated_releases(self.emqx_version, archive)?;

@@ -2,15 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use files::Others;
-
 use super::super::paths::{Origin, Paths};
 use super::super::report::{Location, Remark, Report};
 use super::archive::Survey;
 use super::dead_settings::{self, DISCOVERY, emqx_4_error, emqx_4_key, is_dead_section};
-use super::env_file::{EnvFile, Format};
+use super::env_file::{EnvFile, Format, read_settings};
 use super::environment::Environment;
-use super::hocon::{self, Document};
+use super::hocon::Document;
 use super::layers::{Layer, Layers, missing_mount};
 use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
@@ -170,7 +168,7 @@ impl Sources<'_> {
         for (layer, file) in &files {
             let text = match self.archive.filter(|archive| archive.config_path() == *file) {
                 Some(archive) => archive.config.clone().unwrap_or_default(),
-                None => read(file)?,
+                None => read_settings(file)?,
             };
             let is_compose = || EnvFile::parse(&text, file).is_ok_and(|it| matches!(it.format, Format::Compose(_)));
             if file.extension().is_some_and(|it| it == "yml" || it == "yaml") && is_compose() {
@@ -217,9 +215,4 @@ impl Sources<'_> {
         }
         Ok(())
     }
-}
-
-pub(super) fn read(file: &Path) -> Result<String, Failure> {
-    let text = files::read_text(file, hocon::MAX_BYTES as u64, Others::ReadAndWrite);
-    text.map_err(|why| Failure::Usage(format!("`{}` {why}", file.display())))
 }

@@ -13,6 +13,12 @@ pub(super) const OTHER_SOURCE: &str = "this line takes variables from another pl
 /// Parts of keys and options that name another source of variables.
 const SOURCE_KEYWORDS: [&str; 6] = ["env_file", "env-file", "envFrom", "EnvironmentFile", "valuesFrom", "valueFiles"];
 
+const MAX_KEYS: usize = 32;
+/// These names without `__` are read whatever their value. Others, such as `EMQX_LOG_DIR`, are for start scripts, unless
+/// their value is an object or a list.
+pub(super) const ROOT_KEYS: [&str; 7] =
+    ["authentication", "authorization", "features", "listeners", "mqtt", "security_profile", "zones"];
+
 /// The text that EMQX gets, or why it is not known and what to do.
 pub(super) type VariableValue = Result<String, &'static str>;
 
@@ -100,4 +106,17 @@ fn is_rewritten_number(text: &str) -> bool {
     } else {
         [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().any(has_radix)
     }
+}
+
+pub(super) fn is_setting(name: &str, value: &str) -> bool {
+    match &keys(name)[..] {
+        [] => false,
+        [root] => ROOT_KEYS.contains(&&**root) || value.starts_with(['{', '[']),
+        _ => true,
+    }
+}
+
+pub(super) fn keys(name: &str) -> Vec<String> {
+    let name = name.strip_prefix(PREFIX).unwrap_or(name).to_lowercase();
+    name.splitn(MAX_KEYS, "__").filter(|key| !key.is_empty()).map(str::to_owned).collect()
 }

@@ -74,7 +74,7 @@ fn first_matching_rule_decides() {
         assert_eq!(is_allowed(&acl, "", Action::Publish(topic)), allowed, "{topic}");
     }
     for (filter, allowed) in [("a/#", true), ("#", false), ("c/#", true)] {
-        assert_eq!(is_allowed(&acl, "", Action::Subscribe(filter)), allowed, "{filter}");
+        assert_eq!(is_allowed(&acl, "allow all all #", Action::Subscribe(filter)), allowed, "{filter}");
     }
 }
 
@@ -164,7 +164,7 @@ fn placeholder_within_a_level_is_never_a_wildcard() {
         ("c/1", &denial, "up/dev-c/1", false),
     ] {
         assert_eq!(
-            is_allowed_for(client_id, acl, "", (Action::Subscribe(topic), 0, false)),
+            is_allowed_for(client_id, acl, "allow all all #", (Action::Subscribe(topic), 0, false)),
             allowed,
             "{client_id} {topic}"
         );
