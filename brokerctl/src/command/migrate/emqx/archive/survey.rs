@@ -57,7 +57,7 @@ pub(crate) struct Survey {
     pub(crate) has_namespace_rules: bool,
     pub(crate) has_namespace_users: bool,
     /// Why the listeners must stay closed: what is left out may restrict clients, or forward their messages.
-    pub(crate) gaps: Vec<Remark>,
+    pub(in crate::command::migrate) gaps: Vec<Remark>,
     /// The tables and files that nothing reads.
     left_out: Vec<String>,
 }
