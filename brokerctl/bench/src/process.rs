@@ -1,7 +1,9 @@
 //! CPU time and memory of processes, as the kernel reports them.
 
+use std::collections::HashMap;
 use std::fs::read_to_string;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::time::{ClockId, clock_gettime};
@@ -22,9 +24,11 @@ fn nanoseconds(clock: ClockId) -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct BrokerProcesses {
     pids: Vec<u32>,
+    /// The last known CPU time of each thread. Without it, the sum would fall when a thread ends.
+    threads: Mutex<HashMap<PathBuf, u64>>,
 }
 
 impl BrokerProcesses {
@@ -34,12 +38,14 @@ impl BrokerProcesses {
                 return Err(Failure::Usage(format!("--pid {pid}: no such process")));
             }
         }
-        Ok(Self { pids: pids.to_vec() })
+        Ok(Self { pids: pids.to_vec(), threads: Mutex::default() })
     }
 
-    /// CPU time of all live threads in nanoseconds. `None` without `--pid`.
+    /// CPU time of all threads in nanoseconds. `None` without `--pid`.
     pub(crate) fn cpu(&self) -> Option<u64> {
-        (!self.pids.is_empty()).then(|| self.pids.iter().map(|pid| cpu_of(*pid)).sum())
+        let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+        threads.extend(self.pids.iter().flat_map(|pid| cpu_of_threads(*pid)));
+        (!self.pids.is_empty()).then(|| threads.values().sum())
     }
 
     /// The CPU time since an earlier result of [`Self::cpu`].
@@ -56,11 +62,12 @@ impl BrokerProcesses {
     }
 }
 
-fn cpu_of(pid: u32) -> u64 {
-    let of_task = |path: PathBuf| read_to_string(path.join("schedstat")).ok();
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
-    let lines = tasks.filter_map(|task| of_task(task.ok()?.path()));
-    lines.filter_map(|line| line.split_whitespace().next()?.parse::<u64>().ok()).sum()
+fn cpu_of_threads(pid: u32) -> impl Iterator<Item = (PathBuf, u64)> {
+    std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().filter_map(|task| {
+        let path = task.ok()?.path().join("schedstat");
+        let time = read_to_string(&path).ok()?.split_whitespace().next()?.parse().ok()?;
+        Some((path, time))
+    })
 }
 
 /// In bytes.
@@ -92,4 +99,20 @@ pub(crate) fn raise_fd_limit(connections: usize) -> Result<(), Failure> {
         )));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ended_thread_keeps_its_cpu_time() {
+        let own = BrokerProcesses::new(&[std::process::id()]).unwrap();
+        let work = || {
+            while nanoseconds(ClockId::ThreadCPUTime) < 50_000_000 {}
+            own.cpu().unwrap()
+        };
+        let before = std::thread::scope(|scope| scope.spawn(work).join().unwrap());
+        assert!(own.cpu().unwrap() >= before);
+    }
 }

@@ -16,7 +16,8 @@ use crate::story::{Story, StoryFamily};
 use crate::{check, log, play};
 
 /// In real time. A task that never waits stops virtual time, and so would never let its story end.
-const SEED_TIMEOUT: Duration = Duration::from_secs(120);
+/// Without optimization, a long story needs 40 s of CPU, and other tests leave it a quarter of a core.
+const SEED_TIMEOUT: Duration = Duration::from_secs(480);
 /// Nodes sync their small files, which costs nothing here.
 const MEMORY_FILE_SYSTEM: &str = "/dev/shm";
 

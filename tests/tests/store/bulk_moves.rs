@@ -19,7 +19,9 @@ async fn skewed_cluster(size: usize, backend: &str, drain_on_stop: &str) -> Clus
     }
     offline_session(&cluster, "away").await;
     let (count, target) = ((SESSIONS - 1).to_string(), cluster.nodes[1].mqtt().to_string());
-    cluster.nodes[1].ctl().run(&["bench", "offline", "prepare", "--sessions", &count, "--target", &target]).await.ok();
+    // With the default of 500 at a time, the last connection waits for all others, and misses its timeout on a busy machine.
+    let prepare = ["bench", "offline", "prepare", "--sessions", &count, "--connections", "20", "--target", &target];
+    cluster.nodes[1].ctl().run(&prepare).await.ok();
     let mut pump = Raw::connect(cluster.nodes[0].mqtt(), &Connect::v5("pump")).await.timeout(FAILOVER_TIMEOUT);
     publish(&mut pump, 0..10).await;
     pump.disconnect().await;

@@ -4,7 +4,7 @@
 mod table;
 
 use std::cell::{Cell, RefCell};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use brokerd_base::time::wall_millis;
 use counters::internal::Counter;
 use mqtt::Time;
 use mqtt::session::Closing;
+use platform::hash::QualityState;
 
 use self::table::{Event, Table};
 use crate::listener::{Connected, Listener};
@@ -88,23 +89,10 @@ impl Event for Logged {
     }
 }
 
-fn tenant_hash(tenant: &str) -> u32 {
-    BuildHasherDefault::<DefaultHasher>::new().hash_one(tenant) as u32
-}
-
 impl Logged {
-    fn new(connected: &Connected, tenant: &str, at: u64, kind: Kind, reason: Option<Box<str>>) -> Self {
+    fn new(connected: &Connected, tenant_hash: u32, at: u64, kind: Kind, reason: Option<Box<str>>) -> Self {
         let (peer, listener) = (connected.peer(), Some(connected.through().clone()));
-        Self {
-            at,
-            count: 1,
-            ip: peer.ip(),
-            port: peer.port(),
-            kind,
-            tenant_hash: tenant_hash(tenant),
-            listener,
-            reason,
-        }
+        Self { at, count: 1, ip: peer.ip(), port: peer.port(), kind, tenant_hash, listener, reason }
     }
 
     fn describe(&self) -> ConnectionEvent {
@@ -137,6 +125,7 @@ pub(crate) struct ConnectionLog {
     table: RefCell<Table<Logged>>,
     /// Why the node is about to close the connection in this slot.
     next_reason: Cell<Option<(Slot, Box<str>)>>,
+    tenant_hasher: QualityState,
     is_on: bool,
     counters: Arc<Counters>,
 }
@@ -144,7 +133,17 @@ pub(crate) struct ConnectionLog {
 impl ConnectionLog {
     pub(crate) fn new(max_bytes: usize, counters: Arc<Counters>) -> Self {
         let table = RefCell::new(Table::new(max_bytes, wall_millis()));
-        Self { table, next_reason: Cell::new(None), is_on: max_bytes > 0, counters }
+        Self {
+            table,
+            next_reason: Cell::new(None),
+            tenant_hasher: QualityState::default(),
+            is_on: max_bytes > 0,
+            counters,
+        }
+    }
+
+    fn tenant_hash(&self, tenant: &str) -> u32 {
+        self.tenant_hasher.hash_one(tenant) as u32
     }
 
     pub(crate) fn connected(&self, entry: &Entry, is_resumed: bool) {
@@ -166,7 +165,7 @@ impl ConnectionLog {
 
     fn add_for_session(&self, entry: &Entry, at: u64, kind: Kind, reason: Option<Box<str>>) {
         let Some(conn) = entry.conn.as_ref().filter(|_| self.is_on && !entry.is_bridge()) else { return };
-        let event = Logged::new(&conn.connected, entry.identity.tenant(), at, kind, reason);
+        let event = Logged::new(&conn.connected, self.tenant_hash(entry.identity.tenant()), at, kind, reason);
         let source = (event.ip, entry.identity.principal.full_name(), entry.session.expiry() > 0);
         self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
     }
@@ -183,7 +182,7 @@ impl ConnectionLog {
         let how = if entry.session.is_over(now) { "has expired" } else { "was ended" };
         let reason = Some(format!("its session {how}; undelivered messages: {}", in_flight + queued).into());
         let (ip, kind) = (entry.identity.ip(), Kind::SessionEnded);
-        let tenant_hash = tenant_hash(entry.identity.tenant());
+        let tenant_hash = self.tenant_hash(entry.identity.tenant());
         let event = Logged { at: wall_millis(), count: 1, ip, port: 0, kind, tenant_hash, listener: None, reason };
         let source = (ip, entry.identity.principal.full_name(), true);
         self.count_evictions(self.table.borrow_mut().add(entry.session.client_id(), &source, event));
@@ -208,7 +207,7 @@ impl ConnectionLog {
             ip,
             port,
             kind: Kind::Refused,
-            tenant_hash: tenant_hash(tenant),
+            tenant_hash: self.tenant_hash(tenant),
             listener,
             reason: Some(text.into()),
         };
@@ -217,7 +216,7 @@ impl ConnectionLog {
     }
 
     pub(crate) fn forget_tenant(&self, tenant: &str) {
-        let hash = tenant_hash(tenant);
+        let hash = self.tenant_hash(tenant);
         self.table.borrow_mut().remove_events(|event| event.tenant_hash == hash);
     }
 
