@@ -13,7 +13,7 @@ use super::unrepeatable::{
     DEVICES, WILL_BYTES, assert_sessions_get, fill_disk_and_ballast, publish_all_kinds, resume, start,
     wait_for_sessions,
 };
-use crate::lost_node::wait_for_replicas;
+use crate::lost_node::{FAILOVER_TIMEOUT, wait_for_replicas};
 
 const RECEIVERS: [(&str, &str); 2] = [("plain", "status/#"), ("member", "$share/g/status/#")];
 
@@ -210,7 +210,13 @@ async fn repeated_wills_of_a_full_node_displace_no_message_on_its_peers() {
     local.disconnect().await;
     abort(devices, healthy).await;
     full.kill9();
-    // Only the repeats give the last wills to this session.
+    // Only the repeats give the last wills to this session. It must not move meanwhile, or it may queue some twice.
+    eventually(FAILOVER_TIMEOUT, "the wills are repeated", async || {
+        let shown = healthy.ctl().run(&["clients", "show", "local"]).await;
+        let has_all = shown.code == 0 && shown.ok()["enqueued_msgs"] == DEVICES;
+        if has_all { Ok(()) } else { Err(healthy.log()) }
+    })
+    .await;
     let mut local = resume(healthy, "local").await;
     let mut wills = BTreeSet::new();
     while wills.len() < DEVICES {
