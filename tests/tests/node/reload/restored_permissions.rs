@@ -49,6 +49,26 @@ async fn subscription_resumes_after_a_brief_denial() {
 }
 
 #[tokio::test]
+async fn operator_ends_a_suspended_subscription_for_good() {
+    let files = AuthFiles::new(&["ann"], RULES);
+    let mut node = Node::start(files.node().set("persistence.backend", "disk")).await;
+    let mut client = Raw::connect(node.mqtt(), &collector()).await;
+    client.subscribe("meters/#", 1).await;
+    client.subscribe("$share/g/meters/#", 1).await;
+    reload(&node, &files, MISTAKE).await;
+    node.ctl().run(&["subscriptions", "del", "collector", "$share/g/meters/#"]).await.ok();
+    client.disconnect().await;
+    node.ctl().run(&["subscriptions", "del", "collector", "meters/#"]).await.ok();
+    node.kill9();
+    node.restart().await;
+    reload(&node, &files, RULES).await;
+    publish(&node, "unwanted").await;
+    let (mut client, connack) = Raw::try_connect(node.mqtt(), &collector()).await;
+    assert!(connack.session_present);
+    client.expect_silence().await;
+}
+
+#[tokio::test]
 async fn offline_member_keeps_its_jobs_through_a_denial() {
     let files = AuthFiles::new(&["ann"], RULES);
     let node = Node::start(files.node()).await;
