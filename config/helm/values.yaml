@@ -24,7 +24,6 @@ cluster:
   existingSecret: ""
 
 # MQTT users. Each has a `password`, or a `passwordHash` as `brokerctl passwd` writes it. `brokerctl users add` adds more.
-# Each upgrade hashes a `password` anew, which closes the connections of its user.
 users: {}
 #   ann: { password: "..." }
 

@@ -112,6 +112,13 @@ def check_installation(manual):
     forward.terminate()
 
 
+def accepting(user, password):
+    """The number of nodes."""
+    words = ["-u", user, "-P", password, "-t", "any", "-n"]
+    tries = [subprocess.run(["mosquitto_pub", "-h", it["status"]["podIP"], *words], capture_output=True) for it in pods()]
+    return sum(done.returncode == 0 for done in tries)
+
+
 def check_live_changes(release):
     before, given = containers(), yaml.safe_load(ALL.read_text())
     words = release.client("mosquitto_sub", "-i", "stays", "-t", "sensors/hot", "-C", "1", "-W", "240")
@@ -123,6 +130,10 @@ def check_live_changes(release):
         assert brokerctl("clients", "show", "stays") == client, "the client has reconnected"
         run(*release.client("mosquitto_pub", "-t", "sensors/attic/air", "-m", '{"celsius": 35}'))
         assert subscriber.stdout.read() == "35\n"
+    old, new = release.values["users"]["ann"]["password"], "another long password"
+    release.upgrade(users={"ann": {"password": new}})
+    until("all nodes have the new password", lambda: accepting("ann", new) == 3)
+    assert accepting("ann", old) == 0
     assert containers() == before, "a pod has restarted"
 
 
@@ -153,16 +164,11 @@ def token(key):
 
 
 def check_rotation(release):
-    def accepting(key):
-        words = ["-u", "pump", "-P", token(key), "-t", "any", "-n"]
-        tries = [subprocess.run(["mosquitto_pub", "-h", it["status"]["podIP"], *words], capture_output=True) for it in pods()]
-        return sum(done.returncode == 0 for done in tries)
-
     before = containers()
-    assert accepting("1" * 32) == 3
+    assert accepting("pump", token("1" * 32)) == 3
     set_secret("tokens", "key", "2" * 32)
-    until("all nodes have the new key", lambda: accepting("2" * 32) == 3)
-    assert accepting("1" * 32) == 0
+    until("all nodes have the new key", lambda: accepting("pump", token("2" * 32)) == 3)
+    assert accepting("pump", token("1" * 32)) == 0
 
     def ids():
         return {node["secrets"] for node in brokerctl("cluster", "status")["nodes"]}

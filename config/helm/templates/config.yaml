@@ -9,12 +9,34 @@ data:
   acl.conf: {{ printf "%s\n" (join "\n" .) | quote }}
   {{- end }}
 {{- if .Values.users }}
+{{- /* A new hash closes the connections of its user. So an unchanged password keeps the hash of the last installation. */}}
+{{- $installed := lookup "v1" "Secret" .Release.Namespace (printf "%s-hashes" (include "brokerd.name" .)) }}
+{{- $former := dig "data" "hashes" (b64enc "{}") $installed | b64dec | fromJson }}
+{{- $hashes := dict }}
 {{- $lines := list }}
 {{- range $name, $user := .Values.users }}
-{{- $lines = append $lines (printf "%s:%s\n" $name ($user.passwordHash | default (ternary "" (bcrypt (toString $user.password)) (empty $user.password)))) }}
-{{- if gt (len ($user.password | default "")) 72 }}
+{{- $hash := $user.passwordHash }}
+{{- with $user.password }}
+{{- if gt (len .) 72 }}
 {{- fail (printf "users.%s.password has more than 72 bytes: use passwordHash" $name) }}
 {{- end }}
+{{- $hash = dig $name "hash" "" $former }}
+{{- if ne (dig $name "checksum" "" $former) (sha256sum (print $hash .)) }}
+{{- $hash = bcrypt . }}
+{{- end }}
+{{- $_ := set $hashes $name (dict "hash" $hash "checksum" (sha256sum (print $hash .))) }}
+{{- end }}
+{{- $lines = append $lines (printf "%s:%s\n" $name $hash) }}
+{{- end }}
+{{- if $hashes }}
+---
+# No pod gets this Secret, because a checksum is quicker to guess than a hash. Helm's own Secret has the passwords anyway.
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "brokerd.metadata" (list . "-hashes") | nindent 2 }}
+data:
+  hashes: {{ toJson $hashes | b64enc }}
 {{- end }}
 ---
 apiVersion: v1
