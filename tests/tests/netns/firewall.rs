@@ -250,7 +250,7 @@ fn http_backend_recovers_from_a_firewall() {
         let firewall = Firewall::start(&network);
         let service = Service::start(|_| (200, r#"{"result":"allow"}"#.to_owned())).await;
         let options = NodeOptions::single("n1").set("auth.http.url", &service.url()).set("auth.http.timeout", "1m");
-        let node = start(&firewall, options).await;
+        let node = start(&firewall, options.set("authz.no_match", "allow")).await;
         // Each login is new, so that no cache answers it.
         assert_recovers(&firewall, async |text| publish(&node, &Connect::v5("pump").login("pump", text), text).await)
             .await;
