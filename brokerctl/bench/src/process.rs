@@ -103,6 +103,7 @@ pub(crate) fn raise_fd_limit(connections: usize) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used)]
     use super::*;
 
     #[test]
