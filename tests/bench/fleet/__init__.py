@@ -49,12 +49,11 @@ class Fleet(Cluster):
         self.quiet = self.added(QUIET)
         self.quiet_file = self.file("quiet", self.quiet.secret)
 
-    def add(self, settings: dict[str, str] | None = None) -> float:
-        """One more; seconds until it is ready."""
+    def launch(self, settings: dict[str, str] | None = None) -> Node:
         if self.relays is None:
-            return float(super().add(settings))
+            return super().launch(settings)
         self.nodes.append(behind(self.relays, len(self.nodes), settings))
-        return 0.0
+        return self.nodes[-1]
 
     def file(self, name: str, text: str) -> str:
         """For its owner alone, as the tools want it."""
