@@ -114,8 +114,11 @@ impl Api {
         node: Option<String>,
         question: query_request::Question,
     ) -> Result<Option<query_reply::Answer>, Failure> {
-        let mut request = QueryRequest::default();
-        (request.node, request.question) = (node.or_else(|| self.node.clone()).unwrap_or_default(), Some(question));
+        let request = QueryRequest {
+            node: node.or_else(|| self.node.clone()).unwrap_or_default(),
+            question: Some(question),
+            ..QueryRequest::default()
+        };
         let request = self.with_token(request);
         match with_timeout(&self.endpoint, self.timeout, self.queries.ask(request)).await? {
             Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),
@@ -284,7 +287,7 @@ impl GatheredAnswers {
         }
     }
 
-    /// Removes the nodes that have refused the question, as an earlier version does, and returns their names.
+    /// Removes the nodes that have refused the question, and returns their names.
     pub(crate) fn take_refusals(&mut self) -> Vec<String> {
         self.summary.silent.extract_if(.., |one| one.refused).map(|one| one.node).collect()
     }

@@ -164,7 +164,7 @@ pub(crate) async fn wait(session: &mut CommandContext<'_>, api: &mut Api, node: 
     }
 }
 
-/// Names the selected items of a node's inventory. `None` if there are none, or the node has an earlier version.
+/// Names the selected items of a node's inventory. `None` if there are none.
 pub(crate) async fn list_inventory(
     api: &mut Api,
     node: &str,

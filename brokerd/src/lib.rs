@@ -1,13 +1,3 @@
-//! The broker as a library. **New programs use [`embed`].** The other modules stay for programs of earlier releases.
-//! `docs/contributing/modules.md` lists the crates and modules, and their permitted imports.
+//! The broker as a library: see [`embed`].
 
-pub mod broker;
-pub mod cli;
-mod compat;
-mod defaults;
 pub mod embed;
-pub mod otel;
-pub mod program;
-pub mod sys;
-
-pub use compat::*;

@@ -1,5 +1,5 @@
 //! The requests for the jobs of shared groups in an export. A node records the jobs that move between the members of a group
-//! from [`Step::Start`] to [`Step::Finish`]. `ExportQuestion` cannot grow, so its field `since` carries these requests.
+//! from [`RecordingStep::Start`] to [`RecordingStep::Finish`]. The field `since` of `ExportQuestion` carries these requests.
 
 const PREFIX: &[u8] = b"jobs/";
 
@@ -7,8 +7,7 @@ const PREFIX: &[u8] = b"jobs/";
 pub const RECORDING_METRIC: &str = "messages.shared.moves.unrecorded";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Step {
+pub enum RecordingStep {
     /// The answer has `is_without` if the node knows no shared group.
     Start = 0,
     Renew = 1,
@@ -18,7 +17,7 @@ pub enum Step {
     Delayed = 3,
 }
 
-impl Step {
+impl RecordingStep {
     /// The value of `since`. `export` is a random number.
     #[must_use]
     pub fn encode(self, export: u64) -> Vec<u8> {

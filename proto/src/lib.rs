@@ -9,15 +9,10 @@ pub mod admin {
 mod alarm;
 pub mod endpoint;
 #[cfg(feature = "lists")]
-#[doc(hidden)]
-pub mod internal;
-#[cfg(feature = "lists")]
-mod job_recording;
+pub mod job_recording;
 #[cfg(feature = "lists")]
 pub mod lists;
-#[doc(hidden)]
 pub mod passwords;
-#[doc(hidden)]
 pub mod settings;
 /// Frames between nodes.
 pub mod peer {
@@ -49,13 +44,11 @@ pub mod identities {
 pub mod otlp {
     include!("generated/opentelemetry.proto.v1.rs");
 }
-pub mod renamed;
 #[cfg(feature = "lists")]
 pub mod rules;
 mod samples;
 pub mod similar;
 #[cfg(feature = "lists")]
-#[doc(hidden)]
 pub mod stored_config;
 #[cfg(feature = "lists")]
 mod tenants;

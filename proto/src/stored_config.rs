@@ -23,7 +23,6 @@ fn texts(rows: &[QueryNodeText]) -> Value {
     rows.iter().map(|row| json!({ "node": non_empty(&row.node), "message": row.text })).collect()
 }
 
-#[doc(hidden)]
 impl QueryEdit {
     #[must_use]
     pub fn new(action: Action, key: impl Into<String>, value: &Value) -> Self {
@@ -31,7 +30,6 @@ impl QueryEdit {
     }
 }
 
-#[doc(hidden)]
 impl QueryUnitVersion {
     #[must_use]
     pub fn to_json(&self) -> Value {
@@ -40,7 +38,6 @@ impl QueryUnitVersion {
     }
 }
 
-#[doc(hidden)]
 impl QueryUnit {
     /// `null` if the unit was removed.
     #[must_use]
@@ -59,7 +56,6 @@ impl QueryUnit {
     }
 }
 
-#[doc(hidden)]
 impl QueryConfigChanged {
     #[must_use]
     pub fn to_json(&self) -> Value {
@@ -91,7 +87,6 @@ pub fn lines(rows: &[QueryNodeText]) -> Vec<String> {
     grouped.into_iter().map(line).collect()
 }
 
-#[doc(hidden)]
 impl QueryTenantData {
     /// Each number with its field in JSON, and its noun.
     #[must_use]

@@ -24,13 +24,11 @@ pub fn parse_moment(text: &str, now: u64) -> Result<u64, &'static str> {
 ///
 /// # Errors
 /// The expected forms.
-#[doc(hidden)]
 pub fn parse_period_end(text: &str, now: u64) -> Result<u64, &'static str> {
     parse_day(text, now).map_or_else(|| parse_moment(text, now), |start| Ok(start + DAY - 1))
 }
 
 /// Parses `now`, a day in UTC, a time with its zone, or the seconds or milliseconds since 1970.
-#[doc(hidden)]
 #[must_use]
 pub fn parse_point(text: &str, now: u64) -> Option<u64> {
     match (text.parse::<u64>(), text.len()) {

@@ -19,10 +19,7 @@ fn generate(into: &Path) {
     let names = ["admin.proto", "claims.proto", "identities.proto", "otlp.proto", "peer.proto"];
     let files = names.map(|name| definitions.join(name));
     let compiled = protox::compile(files, [definitions]).unwrap();
-    let messages = compiled.file.iter().flat_map(|file| &file.message_type).map(|message| message.name());
-    let growing = messages.filter(|name| name.starts_with("Query")).map(|name| format!(".brokerd.admin.v1.{name}"));
-    growing
-        .fold(tonic_prost_build::configure(), |builder, name| builder.type_attribute(name, "#[non_exhaustive]"))
+    tonic_prost_build::configure()
         .bytes(".brokerd.peer")
         .skip_debug([".brokerd.peer.v1.TicketKey", ".brokerd.identities.v1.Credential"])
         .enum_attribute(".brokerd.identities.v1.Credential", "#[derive(Debug)]")

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
 
-use brokerd::broker::{Broker, StartOptions};
-use brokerd::config::{self, Machine, Sources};
+use brokerd_config::{self as config, Machine, Sources};
+use brokerd_node::broker::{Broker, Origin, StartOptions};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -33,14 +33,14 @@ impl InProcessNode {
         ];
         let set = own.into_iter().chain(sets.iter().map(ToString::to_string)).collect();
         let sources = Sources { set, node_name: Some("n1".into()), machine: Machine::here(), ..Sources::default() };
-        let config = config::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"));
+        let origin = Origin::fixed(sources).unwrap_or_else(|problems| panic!("{problems:?}"));
         let (addresses_tx, addresses) = oneshot::channel();
         let stop = CancellationToken::new();
         let stopping = stop.clone();
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
             runtime.block_on(async move {
-                let started = Broker::start_with(&config, given, |_| {}).await;
+                let started = Broker::start(origin, given, |_| {}).await;
                 let broker = started.unwrap_or_else(|error| panic!("{error:#}"));
                 let mqtt = broker.listeners().iter().find_map(|listener| listener.address()).expect("a listener");
                 let _ = addresses_tx.send((mqtt, broker.health_address(), broker.admin_endpoint()));

@@ -26,7 +26,7 @@ pub(crate) struct LoadArgs {
     #[arg(short, long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=65_535))]
     window: u32,
     /// With --window: wait only for acknowledgements, not for deliveries (QoS 1 and 2)
-    #[arg(long = "acks-only", alias = "hurried", conflicts_with = "rate")]
+    #[arg(long = "acks-only", conflicts_with = "rate")]
     hurried: bool,
     /// Warm-up time before the measurement starts
     #[arg(long, default_value = "1s", value_parser = time)]

@@ -109,7 +109,7 @@ pub(crate) struct Add {
     #[arg(long, conflicts_with = "password")]
     stdin: bool,
     /// Lifetime of the token or password, such as 90d [default: never]
-    #[arg(long = "expires", alias = "ends", value_name = "TIME", value_parser = lasting)]
+    #[arg(long = "expires", value_name = "TIME", value_parser = lasting)]
     ends: Option<Duration>,
     /// Description
     #[arg(long, default_value = "", hide_default_value = true)]

@@ -112,8 +112,7 @@ async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryD
     let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
         return gathered.ensure_complete().and(Err(Failure::unexpected()));
     };
-    let mut decision = QueryDecision::default();
-    decision.explanation = Some(explained);
+    let decision = QueryDecision { explanation: Some(explained), ..QueryDecision::default() };
     Ok(decision)
 }
 

@@ -1,4 +1,3 @@
-mod details;
 pub(super) mod end;
 pub(super) mod events;
 mod owner;
@@ -12,7 +11,7 @@ use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Count, Nothing};
-use proto::internal::CLIENT_ROWS;
+use proto::lists::CLIENTS;
 use serde::Serialize;
 
 pub(super) use self::owner::{find_owner, no_client};
@@ -34,7 +33,7 @@ use crate::table::{self, Layout};
   brokerctl -o json clients count")]
 pub(crate) enum Clients {
     /// List clients, including disconnected clients with a session
-    #[command(after_help = lists::help(&CLIENT_ROWS, "Examples:
+    #[command(after_help = lists::help(&CLIENTS, "Examples:
   brokerctl clients list --limit 20
   brokerctl clients list --filter 'enqueued_msgs>0' --sort -enqueued_msgs
   brokerctl clients list --filter 'clientid=a* && connected=false' --watch
@@ -105,8 +104,7 @@ impl Clients {
         };
         let result = match self {
             Self::List(selection) => {
-                let all = ListQuery::all(&CLIENT_ROWS, Question::Clients);
-                lists::list(session, ListQuery { complete: Some(details::complete), ..all }, &selection).await
+                lists::list(session, ListQuery::all(&CLIENTS, Question::Clients), &selection).await
             }
             Self::Show { client_id } => show::run(session, &client_id).await,
             Self::Queue(list) => list.run(session).await,

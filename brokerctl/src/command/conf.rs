@@ -14,12 +14,10 @@ use proto::admin::node_question::Question;
 use proto::admin::query_edit::Action;
 use proto::admin::{Nothing, QueryEdit};
 use proto::lists::SETTINGS;
-use proto::renamed;
 use serde::Serialize;
 use serde_json::Value;
 
 use self::change::ChangeFlags;
-use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
@@ -225,9 +223,6 @@ impl Conf {
                     .as_ref()
                     .filter(|_| !selection.is_filtered())
                     .map(|section| format!("no key begins with `{section}`: `brokerctl conf show` lists all keys"));
-                let mut hidden = if selection.is_filtered() { Vec::new() } else { hidden_keys(session).await? };
-                hidden.retain(|old| section.as_deref() != Some(old));
-                let selection = hidden.iter().fold(selection, |all, old| all.and(&format!("key!='{old}'")));
                 let selection =
                     section.into_iter().fold(selection, |all, section| all.and(&format!("key='{section}*'")));
                 lists::list(session, ListQuery { page: Some(0), missing, ..all }, &selection).await
@@ -267,28 +262,6 @@ impl Conf {
     }
 }
 
-/// The old names that a table omits, because the node also reports the new ones. Scripts get both.
-async fn hidden_keys(session: &CommandContext<'_>) -> Result<Vec<&'static str>, Failure> {
-    if session.global.output != Format::Table || session.global.csv {
-        return Ok(Vec::new());
-    }
-    let mut api = Api::connect(&session.global).await?;
-    let gathered = api.ask_all(QueryScope::Local, Question::Settings(Nothing {})).await?;
-    let Some((_, Answer::Settings(settings))) = gathered.answers.first() else { return Ok(Vec::new()) };
-    let is_reported = |new: &str| settings.rows.iter().any(|setting| setting.key == new);
-    Ok(renamed::KEYS.into_iter().filter(|(_, new)| is_reported(new)).map(|(old, _)| old).collect())
-}
-
-/// Adds the new names of keys, which nodes of version 0.1.0 do not report.
-fn with_renamed_keys(mut values: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    for (old, new) in renamed::KEYS {
-        if let Some(value) = values.get(old).cloned() {
-            values.insert(new.to_owned(), value);
-        }
-    }
-    values
-}
-
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     key: String,
@@ -312,7 +285,7 @@ async fn diff(session: &mut CommandContext<'_>, lists_all: bool) -> Result<(), F
     for (node, answer) in &gathered.answers {
         let Answer::Settings(settings) = answer else { return Err(Failure::unexpected()) };
         let values = settings.rows.iter().map(|setting| (setting.key.clone(), setting.value.clone()));
-        nodes.insert(node.clone(), with_renamed_keys(values.collect()));
+        nodes.insert(node.clone(), values.collect());
     }
     let mut rows = differences(&nodes);
     if !lists_all && session.global.output == Format::Table && !session.global.csv {
@@ -322,9 +295,8 @@ async fn diff(session: &mut CommandContext<'_>, lists_all: bool) -> Result<(), F
         json(session.out, &rows)?;
     } else {
         let missing = if session.global.csv { "" } else { "-" };
-        let is_current = |row: &Difference| renamed::KEYS.iter().all(|(old, _)| *old != row.key);
         let cells = |Difference { key, node, value }| vec![key, node, value.unwrap_or_else(|| missing.into())];
-        session.table(&["KEY", "NODE", "VALUE"]).print(rows.into_iter().filter(is_current).map(cells))?;
+        session.table(&["KEY", "NODE", "VALUE"]).print(rows.into_iter().map(cells))?;
     }
     gathered.print_down_nodes(session.err)?;
     gathered.ensure_complete()
@@ -333,13 +305,6 @@ async fn diff(session: &mut CommandContext<'_>, lists_all: bool) -> Result<(), F
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn renamed_key_is_no_difference_between_versions() {
-        let of = |keys: &[&str]| with_renamed_keys(keys.iter().map(|key| ((*key).into(), "1".into())).collect());
-        let (old, new) = (of(&["persistence.copies"]), of(&["persistence.copies", "persistence.replicas"]));
-        assert_eq!(differences(&[("n1".to_owned(), old), ("n2".to_owned(), new)].into()), []);
-    }
 
     #[test]
     fn differing_key_is_listed_for_every_node() {

@@ -158,7 +158,7 @@ async fn check_tenant_settings(api: &mut Api) -> Result<Option<FindingRow>, Fail
         nodes.push(node.clone());
         settings.rows.iter().filter(is_compared).for_each(|it| by_key.entry(&it.key).or_default().push(it));
     }
-    // A node of an earlier version lacks the keys, and behaves as with their defaults.
+    // A node that does not list a key behaves as with its default.
     by_key.retain(|_, all| {
         all.iter().any(|it| it.value != all[0].value)
             || (all.len() < nodes.len() && all.iter().any(|it| it.source != "default"))
@@ -184,7 +184,6 @@ fn render(rows: &[FindingRow], checked: &[&str], nodes: usize, out: &mut dyn Wri
         writeln!(out, "  -> {}\n", printable(&suggested_command(next, nodes)))?;
     }
     if rows.is_empty() { writeln!(out, "no problems on {nodes}") } else { writeln!(out, "{nodes} looked at") }?;
-    // Nodes of earlier versions do not say what they check.
     if checked.is_empty() { Ok(()) } else { paragraph(out, &format!("checked: {}", checked.join(", "))) }
 }
 

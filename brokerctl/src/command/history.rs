@@ -76,8 +76,12 @@ impl History {
         let Some(filter) = filter.filter(|it| it != "list" || has_options || self.oldest_first) else {
             return list_histories(session).await;
         };
-        let mut search = QueryHistorySearch::default();
-        (search.filter, search.client_id, search.newest_first) = (filter, self.client, !self.oldest_first);
+        let mut search = QueryHistorySearch {
+            filter,
+            client_id: self.client,
+            newest_first: !self.oldest_first,
+            ..QueryHistorySearch::default()
+        };
         [search.since, search.until, search.history] =
             [self.since, self.until, self.history].map(Option::unwrap_or_default);
         let now = millis(since_epoch());

@@ -70,7 +70,7 @@ pub(crate) struct LogLevel {
 pub(crate) struct LogTarget {
     /// Log one module, such as cluster or worker::transfer (see docs/contributing/modules.md).
     /// The module `clients` logs connects and disconnects
-    #[arg(long = "module", alias = "room", value_name = "MODULE", requires = "level")]
+    #[arg(long = "module", value_name = "MODULE", requires = "level")]
     room: Option<String>,
     /// Log one client; at level trace, each of its packets
     #[arg(long, value_name = "CLIENTID", requires = "level")]

@@ -138,11 +138,14 @@ impl RebalancePlan {
         let to: Vec<String> = own().map(|one| one.to.clone()).collect();
         let (references, clients) =
             (drain::server_references(&sights.target_nodes(from, &to)?), own().map(|one| one.clients).sum());
-        let mut part = QueryRebalance::default();
-        (part.rate, part.references, part.clients) = (rate, references.clone(), clients);
+        let mut part = QueryRebalance { rate, references: references.clone(), clients, ..QueryRebalance::default() };
         for transfer in self.transfers.iter().filter(|one| one.from == from) {
-            let mut one = QueryMove::default();
-            (one.to, one.sessions, one.bridges) = (transfer.to.clone(), transfer.sessions, transfer.bridges.clone());
+            let one = QueryMove {
+                to: transfer.to.clone(),
+                sessions: transfer.sessions,
+                bridges: transfer.bridges.clone(),
+                ..QueryMove::default()
+            };
             part.moves.push(one);
         }
         let has_only_clients = part.moves.is_empty();

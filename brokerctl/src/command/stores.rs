@@ -103,7 +103,6 @@ impl Stores {
     }
 }
 
-/// A node of an earlier version sets nothing aside.
 async fn gather(api: &mut Api, nodes: &GatheredAnswers) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
     for (node, _) in &nodes.answers {
@@ -139,8 +138,7 @@ fn print(session: &mut CommandContext<'_>, rows: Vec<Row>) -> Result<(), Failure
 }
 
 async fn export(api: &mut Api, row: Row, out: &mut dyn Write, err: &mut dyn Write) -> Result<ExportSummary, Failure> {
-    let mut asked = QueryStoreExport::default();
-    asked.id = row.id;
+    let mut asked = QueryStoreExport { id: row.id, ..QueryStoreExport::default() };
     let mut bytes = 0;
     let mut reported = 0;
     loop {

@@ -129,8 +129,7 @@ pub(super) async fn send_change(
     let line =
         format!("{what} {} {word} {} on {}", printable(client_id), printable(topic), printable(&nodes.join(", ")));
     session.print(&document, &line)?;
-    // The change succeeded. Nodes of earlier versions refuse the question, but they do not have the client.
-    if gathered.unresponsive_nodes().iter().all(|one| one.refused) { Ok(()) } else { gathered.ensure_complete() }
+    gathered.ensure_complete()
 }
 
 #[cfg(test)]

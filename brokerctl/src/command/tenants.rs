@@ -16,7 +16,6 @@ use crate::api::{self, Api};
 use crate::failure::Failure;
 use crate::lists;
 use crate::session::CommandContext;
-use crate::text::printable;
 use crate::time::millis;
 
 /// Add and delete tenants, and show their usage and limits
@@ -96,8 +95,7 @@ impl Tenants {
 
     async fn print(session: &mut CommandContext<'_>, name: Option<String>) -> Result<(), Failure> {
         let mut api = Api::connect(&session.global).await?;
-        let mut asked = QueryTenantPage::default();
-        asked.whole_cluster = !api.has_target_node();
+        let mut asked = QueryTenantPage { whole_cluster: !api.has_target_node(), ..QueryTenantPage::default() };
         // The broker must report an unresponsive node before our own timeout ends.
         asked.timeout_ms = u32::try_from(millis(session.global.timeout.mul_f32(0.8))).unwrap_or(u32::MAX).max(1);
         let found = match name {
@@ -105,10 +103,6 @@ impl Tenants {
             Some(name) => show(session, &mut api, asked, name).await?,
         };
         session.out.flush()?;
-        if !found.outdated_nodes.is_empty() {
-            let nodes = found.outdated_nodes.join(", ");
-            writeln!(session.err, "not counted, because of an earlier version: {}", printable(&nodes))?;
-        }
         let summary = found.summary.unwrap_or_default();
         api::print_down_nodes(&summary, session.err)?;
         api::ensure_complete(summary.silent)

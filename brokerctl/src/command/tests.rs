@@ -63,22 +63,6 @@ fn every_help_ends_with_an_example() {
 }
 
 #[test]
-fn old_flag_names_are_hidden_aliases() {
-    for (command, old, new, value) in [
-        ("node log-level debug", "--room", "--module", " cluster"),
-        ("bench p2p", "--hurried", "--acks-only", ""),
-        ("users list", "--not-adopted", "--never-used", ""),
-        ("users list", "--ends-within", "--expires-within", " 1d"),
-        ("admins add ann --role admin", "--ends", "--expires", " 1d"),
-    ] {
-        let parse = |flag| Args::try_parse_from(format!("brokerctl {command} {flag}{value}").split(' '));
-        assert_eq!(format!("{:?}", parse(old).unwrap()), format!("{:?}", parse(new).unwrap()));
-        let help = parse("--help").unwrap_err().to_string();
-        assert!(help.contains(new) && !help.contains(old), "{help}");
-    }
-}
-
-#[test]
 fn help_lists_every_command_under_one_task() {
     let help = Args::command().render_help().to_string();
     let (commands, _) = help.split_once("\nOptions:").unwrap();

@@ -52,8 +52,8 @@ impl<'a, R: Rows> Listing<'a, R> {
     fn filter_page(&mut self, Page { node, rows, total, is_found }: Page<R>) -> Vec<Row<R>> {
         self.exists |= is_found;
         let node: Rc<str> = node.into();
-        // Filter again, because nodes of earlier versions return every row.
-        let wanted = rows.into_iter().filter(|row| self.plan.filter.matches(row, &node));
+        let is_filtered = self.plan.select(0).is_some() && self.plan.list.is_selected_by_nodes();
+        let wanted = rows.into_iter().filter(|row| is_filtered || self.plan.filter.matches(row, &node));
         let mut rows: Vec<_> = wanted.map(|row| (node.clone(), row)).collect();
         if let Some(known) = &mut self.listed {
             let count = rows.len();
@@ -68,7 +68,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Prints rows up to the limit. Sorts them, unless the list is too long for that and no order was requested.
-    pub(super) async fn run(&mut self, pages: &mut Pages<R>, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    pub(super) async fn run(&mut self, pages: &mut Pages, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let kept = self.limit.saturating_add(self.skip);
         let is_short = self.limit > 0 && kept <= MAX_SORTED;
         if self.plan.is_sorted && !is_short {
@@ -99,7 +99,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Like [`Self::run`], but merges the rows of all nodes first.
     pub(super) async fn run_merged(
         &mut self,
-        pages: &mut Pages<R>,
+        pages: &mut Pages,
         merge: MergeRowsFn<R>,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
@@ -122,7 +122,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     /// Runs again, for clients that were moving between nodes during the first run.
     pub(super) async fn rerun_for_moved_clients(
         &mut self,
-        pages: &mut Pages<R>,
+        pages: &mut Pages,
         sink: &mut Sink<'_, R>,
     ) -> Result<(), Failure> {
         let (total, skipped, printed) = (self.total, self.skipped, self.printed);
@@ -133,7 +133,7 @@ impl<'a, R: Rows> Listing<'a, R> {
     }
 
     /// Like [`Self::run`], for a requested order and more rows than fit into memory.
-    async fn run_external_sort(&mut self, pages: &mut Pages<R>, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
+    async fn run_external_sort(&mut self, pages: &mut Pages, sink: &mut Sink<'_, R>) -> Result<(), Failure> {
         let mut sorter = Sorter::new(&self.plan.order);
         let ended = loop {
             match pages.next().await {

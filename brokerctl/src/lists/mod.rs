@@ -11,7 +11,6 @@ mod watch;
 use proto::lists::Rows;
 
 pub(crate) use once::{ListQuery, limit};
-pub(crate) use pages::Completion;
 pub(crate) use selection::{ListOptions, help};
 pub(crate) use sink::{RowJson, show};
 

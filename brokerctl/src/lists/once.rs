@@ -8,7 +8,7 @@ use proto::admin::{ListQuestion, Nothing};
 use proto::lists::{List, Rows};
 
 use super::listing::{Listing, MergeRowsFn};
-use super::pages::{CompleteRowsFn, Pages};
+use super::pages::Pages;
 use super::selection::ListPlan;
 use super::sink::Sink;
 use crate::api::{Api, QueryScope};
@@ -33,7 +33,6 @@ pub(crate) struct ListQuery<R: 'static> {
     pub(crate) is_replicated: bool,
     /// For a short list whose rows depend on those of other nodes. Runs before filters.
     pub(crate) merge: Option<MergeRowsFn<R>>,
-    pub(crate) complete: Option<CompleteRowsFn<R>>,
 }
 
 impl<R> ListQuery<R> {
@@ -47,7 +46,6 @@ impl<R> ListQuery<R> {
             page: None,
             is_replicated: false,
             merge: None,
-            complete: None,
         }
     }
 }
@@ -70,14 +68,13 @@ pub(super) async fn print<R: Rows>(
     let skip = wanted.page.unwrap_or(0);
     let asked = if limit == 0 { 0 } else { limit.saturating_add(1).saturating_add(skip) };
     let select = plan.select(asked);
-    // A node of an earlier version does not filter, so the wanted rows may be its last.
+    // A node sorts each page by itself, so the first rows may be in its last page.
     let asked = if select.is_some() { 0 } else { asked };
     let question = (wanted.question)(ListQuestion { only: wanted.only.clone(), select, ..ListQuestion::default() });
     let scope = if wanted.page.is_some() || wanted.is_replicated { QueryScope::Local } else { QueryScope::Cluster };
     let has_clients = plan.list.columns.iter().any(|column| column.name == "clientid");
     let moves = if has_clients && scope == QueryScope::Cluster { count_session_moves(&mut api).await? } else { None };
-    let pages_of = |answers, api| Pages { answers, api, select: plan.select(0), complete: wanted.complete };
-    let mut pages = pages_of(api.ask(scope, question.clone(), asked).await?, api);
+    let mut pages = Pages { answers: api.ask(scope, question.clone(), asked).await? };
     let global = session.global.clone();
     let mut sink = Sink::new(session, plan.list, &plan.columns)?;
     let mut listing = Listing::new(plan, limit, wanted.page, moves.map(|_| HashSet::new()));
@@ -88,7 +85,7 @@ pub(super) async fn print<R: Rows>(
     if listed.is_ok() && limit == 0 && moves.is_some() {
         let mut api = Api::connect(&global).await?;
         if self::count_session_moves(&mut api).await? != moves {
-            let mut pages = pages_of(api.ask(scope, question, asked).await?, api);
+            let mut pages = Pages { answers: api.ask(scope, question, asked).await? };
             listed = listing.rerun_for_moved_clients(&mut pages, &mut sink).await;
         }
     }

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use brokerd::access::{Access, Credentials, Denied, Principal};
-use brokerd::config::Auth;
+use brokerd_access::auth::{Access, Credentials, Denied, Principal};
+use brokerd_config::Auth;
 
 fn passwd(args: &[&str], input: &[u8]) -> Output {
     let mut child = Command::new(env!("CARGO_BIN_EXE_brokerctl"))

@@ -1,7 +1,4 @@
 //! Authenticates clients, and decides what they may do.
 
 pub mod auth;
-mod compat;
 pub mod identities;
-
-pub use compat::*;

@@ -7,7 +7,6 @@ mod repeats;
 
 use std::time::Duration;
 
-pub use crate::compat::in_alarms::*;
 pub use board::{Board, MAX_PAST_ALARMS};
 pub use command::{command_with_name, quoted};
 pub use description::Description;

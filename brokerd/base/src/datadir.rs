@@ -5,7 +5,6 @@
 
 mod entry;
 mod identity;
-pub(crate) mod rollback;
 
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
@@ -17,7 +16,7 @@ use parking_lot::Mutex;
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
 #[doc(hidden)] // only for the other crates of brokerd
-pub use self::entry::{Entry, delete_old_replicas, delete_replicas};
+pub use self::entry::{Entry, delete_replicas};
 pub use self::identity::{AmbiguousDirectory, NodeRecord, find_default, recorded_name};
 
 const GENERATION_FILE: &str = "generation";
@@ -75,6 +74,7 @@ pub struct DataDir {
 /// The names that [`Entry`] has chosen.
 #[derive(Debug)]
 struct FileNames {
+    calendar: String,
     members: String,
     view: String,
 }
@@ -84,8 +84,6 @@ struct State {
     generation: u64,
     high_water: u64,
     calendar: Option<(u64, u64)>,
-    /// It changes while the node runs: see `rollback`.
-    calendar_file: String,
     retained: Option<(u64, u64)>,
     seeds: Vec<String>,
     peers: Vec<String>,
@@ -99,18 +97,18 @@ impl DataDir {
         let failed = |what| move |error| Error::Io { dir: path.to_owned(), what, file: path.to_owned(), error };
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("make"))?;
         let lock = lock(path)?;
+        store::legacy::remove_leftovers(path);
         Entry::ALL.into_iter().for_each(|entry| entry.log_notices(path));
         let stores = [path.join("store"), Entry::Identities.path(path)];
         stores.iter().try_for_each(|store| restrict_mode(store)).map_err(failed("close to other users"))?;
         let [calendar, members_name, view] =
             [Entry::Calendar, Entry::Members, Entry::View].map(|entry| entry.name(path));
-        let names = FileNames { members: members_name, view };
+        let names = FileNames { calendar, members: members_name, view };
         let dir = Self { path: path.to_owned(), lock, names, state: Mutex::default() };
         let state = State {
             generation: dir.read(GENERATION_FILE, parse_number)?.unwrap_or_default(),
             high_water: dir.read(HLC_HIGH_WATER_FILE, parse_number)?.unwrap_or_default(),
-            calendar: dir.read(&calendar, parse_pair)?,
-            calendar_file: calendar,
+            calendar: dir.read(&dir.names.calendar, parse_pair)?,
             retained: dir.read(RETAINED_FILE, parse_pair)?,
             seeds: dir.read(SEEDS_FILE, parse_seeds)?.unwrap_or_default(),
             peers: dir.read(PEERS_FILE, parse_seeds)?.unwrap_or_default(),
@@ -176,7 +174,7 @@ impl DataDir {
             gone_on < MINUTE && gone_on.abs_diff(wall_gone_on) < SECOND
         });
         if !is_known {
-            self.write(&state.calendar_file, &format!("{calendar} {wall}\n"))?;
+            self.write(&self.names.calendar, &format!("{calendar} {wall}\n"))?;
             state.calendar = Some((calendar, wall));
         }
         Ok(())
@@ -332,7 +330,7 @@ impl DataDir {
     }
 
     /// After a crash, the file has either the old text or the new one. Once this returns, it has the new one.
-    pub(crate) fn write(&self, name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), Error> {
+    pub fn write(&self, name: &str, text: &(impl AsRef<[u8]> + ?Sized)) -> Result<(), Error> {
         let (path, new) = (self.path.join(name), self.path.join(format!("{name}.new")));
         let written = || {
             let mut options = OpenOptions::new();

@@ -11,8 +11,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::compat::in_http_client::*;
-#[doc(hidden)]
 pub use connection::Connection;
 use files::tls::{self, Keys};
 use http_body_util::Full;
@@ -136,7 +134,6 @@ pub fn send(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Sta
 }
 
 /// Like [`send`], but the response has its headers.
-#[doc(hidden)]
 #[inline(never)]
 pub fn fetch(question: HttpRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Response<Bytes>, String>> + Send + '_>> {
     Box::pin(send_request(question))

@@ -4,11 +4,9 @@
 pub mod alarms;
 pub mod audit;
 mod background;
-mod compat;
 pub mod datadir;
 pub mod http_client;
-#[doc(hidden)]
-pub mod internal;
+pub mod legacy;
 pub mod limits;
 mod log_limit;
 pub mod metrics;
@@ -29,7 +27,7 @@ pub mod time;
 pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
-pub use compat::*;
-#[doc(hidden)]
 pub use log_limit::LogLimit;
-pub use tasks::{Aborted, blocking, boxed};
+pub use mode::ClusterMode;
+pub use shares::{Shares, share_of};
+pub use tasks::{Aborted, blocking, blocking_future, boxed};

@@ -1,6 +1,5 @@
 use std::path::Path;
 
-pub use crate::compat::in_limits::*;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises the soft limit on open files to the hard one, and returns the soft limit before and after. Every connection

@@ -3,19 +3,16 @@
 
 mod descriptions;
 mod histograms;
-mod released;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub use crate::compat::in_metrics::*;
-use counters::internal::Counter;
+pub use counters::Counter;
 pub use descriptions::{all_metrics, help};
 use histograms::SpanHistograms;
 pub use histograms::{COMMIT, Histogram, Span, spans};
 use parking_lot::Mutex;
-pub use released::{Metric, NAMES};
 
 #[derive(Debug)]
 pub struct Counters {
@@ -25,22 +22,19 @@ pub struct Counters {
 
 impl Counters {
     /// Each block has one writing thread, so a load and a store are enough, without an atomic addition.
-    #[doc(hidden)]
     #[inline]
-    pub fn count_many(&self, counter: Counter, events: u64) {
+    pub fn add(&self, counter: Counter, events: u64) {
         let cell = &self.counts[counter as usize];
         cell.store(cell.load(Ordering::Relaxed).wrapping_add(events), Ordering::Relaxed);
     }
 
-    #[doc(hidden)]
     #[inline]
-    pub fn count(&self, counter: Counter) {
-        self.count_many(counter, 1);
+    pub fn inc(&self, counter: Counter) {
+        self.add(counter, 1);
     }
 
-    #[doc(hidden)]
     #[inline]
-    pub fn value(&self, counter: Counter) -> u64 {
+    pub fn get(&self, counter: Counter) -> u64 {
         self.counts[counter as usize].load(Ordering::Relaxed)
     }
 
@@ -61,11 +55,11 @@ impl Metrics {
         self.0.lock().push(block.clone());
         block
     }
-    /// The sum over all blocks, by name. The counters of [`Metric`] come first, in its order.
+    /// The sum over all blocks, by name.
     #[must_use]
     pub fn totals(&self) -> Vec<(&'static str, u64)> {
         let blocks = self.0.lock();
-        let sum = |counter: Counter| blocks.iter().map(|block| block.value(counter)).sum::<u64>();
+        let sum = |counter: Counter| blocks.iter().map(|block| block.get(counter)).sum::<u64>();
         Counter::ALL.iter().map(|&counter| (counter.name(), sum(counter) + counter.total_of_process())).collect()
     }
     #[must_use]
@@ -81,8 +75,8 @@ mod tests {
     #[test]
     fn totals_sum_all_counter_blocks() {
         let metrics = Metrics::default();
-        metrics.block().add(Metric::BytesSent, 3);
-        metrics.block().count_many(Counter::BytesSent, 4);
+        metrics.block().add(Counter::BytesSent, 3);
+        metrics.block().add(Counter::BytesSent, 4);
         assert!(metrics.totals().contains(&("bytes.sent", 7)));
     }
 }

@@ -17,7 +17,7 @@ pub enum ClusterMode {
 impl ClusterMode {
     #[must_use]
     pub fn new(config: &Config, store: Option<&Store>) -> Self {
-        let wants_replicas = config.persistence.copies > 0 && config.cluster.secret.is_some();
+        let wants_replicas = config.persistence.replicas > 0 && config.cluster.secret.is_some();
         if store.is_some_and(|store| store.caps().is_shared) {
             Self::Database
         } else if wants_replicas && store.is_none_or(|store| store.copies().is_some()) {

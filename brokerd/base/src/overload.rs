@@ -96,7 +96,8 @@ impl Overload {
         }
     }
 
-    pub(crate) fn set_yielding(&self, bytes: u64) {
+    /// Reports memory that a history holds only until others need it. Repeat this every second.
+    pub fn report_yielding(&self, bytes: u64) {
         self.yielding.fetch_max(bytes, Ordering::Relaxed);
     }
 
@@ -113,7 +114,9 @@ impl Overload {
         self.spare_bytes().min(0).unsigned_abs().saturating_sub(self.yielding.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn spare_bytes(&self) -> i64 {
+    /// The bytes of memory until the node refuses new clients. Negative beyond that.
+    #[must_use]
+    pub fn spare_bytes(&self) -> i64 {
         if self.limit == 0 {
             return i64::MAX;
         }
@@ -174,7 +177,7 @@ mod tests {
     fn memory_of_a_history_only_slows_publishers() {
         let overload = Overload::new(1000 * MIB);
         for (held, is_slowed) in [(950, false), (1000, true), (901, true), (899, false)] {
-            overload.set_yielding(400 * MIB);
+            overload.report_yielding(400 * MIB);
             overload.told(held * MIB);
             assert_eq!(Step::ALL.map(|step| overload.sheds(step)), [false, false, is_slowed], "at {held}");
         }

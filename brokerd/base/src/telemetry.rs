@@ -25,7 +25,6 @@ use tracing_subscriber::{EnvFilter, Registry};
 use self::lines::LineQueue;
 use self::raised::Filters;
 pub use self::raised::Raised;
-pub use crate::compat::in_telemetry::*;
 
 static OUTPUT: LazyLock<LineQueue> = LazyLock::new(|| LineQueue::spawn(std::io::stdout()));
 static LOG: LazyLock<LineQueue> = LazyLock::new(|| LineQueue::spawn(std::io::stderr()));

@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 mod machine;
 
-pub use crate::compat::in_time::*;
 pub use machine::{disputed_offset, record_peer_time, set_back_by};
 
 /// In milliseconds. A wall clock that is behind by less is not wrong.

@@ -30,6 +30,5 @@ pub use inbox::Incoming;
 pub use loop_marker::{Marks, inherit_marks};
 pub use machine::{Counters, Health, Machine, QueueLength};
 pub use outbox::Search;
-#[doc(hidden)]
 pub use outbox::{AheadSearch, QueueRequest};
 pub use settings::{Direction, LocalTerms, Settings, Terms, WINDOW};

@@ -130,35 +130,30 @@ fn check_hello(hello: &Hello) {
     if let Ok(address) = handshake::address_of(hello, from) {
         assert!(!address.ip().is_unspecified(), "nobody can be dialed at {address}");
     }
-    for ours in versions::OLDEST..=versions::NEWEST {
-        if let Ok(agreed) = versions::negotiate(ours, hello.protocol, hello.oldest) {
-            assert!((versions::OLDEST..=ours).contains(&agreed) && agreed <= hello.protocol, "{hello:?}: {agreed}");
-            assert!(agreed >= hello.oldest, "{hello:?}: {agreed}");
-        }
+    if versions::check_peer(&hello.version, hello.oldest, hello.protocol).is_ok() {
+        assert!((hello.oldest..=hello.protocol).contains(&versions::PROTOCOL), "{hello:?}");
     }
 }
 
-/// Reads the bytes both as a request about client ids and as an answer, for every protocol version.
+/// Reads the bytes both as a request about client ids and as an answer.
 ///
 /// # Panics
 /// If the decoded data is inconsistent.
 pub fn claims(bytes: &[u8]) {
     const SKEW: Duration = Duration::from_secs(60);
-    for protocol in versions::OLDEST..=versions::NEWEST {
+    if let Ok(reply) = Reply::decode(bytes) {
+        assert_eq!(Reply::decode(reply.encode_to_vec().as_slice()), Ok(reply));
+    }
         let clock = Clock::new(0, SKEW);
-        let read = wire::decode_request(bytes::Bytes::copy_from_slice(bytes), &clock, protocol);
+        let read = wire::decode_request(bytes::Bytes::copy_from_slice(bytes), &clock);
         assert!(clock.high_water() <= Clock::new(0, SKEW).now() + 61_000_000, "a clock far ahead was believed");
-        let Ok(what) = read else { continue };
+        let Ok(what) = read else { return };
         assert!(Request::decode(bytes).is_ok_and(|request| request.what.as_ref() == Some(&what)));
         if let request::What::Entrust(entrusted) = what {
             for will in entrusted.wills.into_iter().filter_map(|will| wire::decode_will(will).ok()) {
                 assert!(mqtt::topic::valid_name(will.will.message.topic()), "{will:?}");
             }
         }
-    }
-    if let Ok(reply) = Reply::decode(bytes) {
-        assert_eq!(Reply::decode(reply.encode_to_vec().as_slice()), Ok(reply));
-    }
 }
 
 /// Reads the bytes as a datagram from anyone, and as a node's own description from an opened datagram.

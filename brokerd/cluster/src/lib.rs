@@ -2,13 +2,9 @@
 //! `router::Forward` and `registry::ClusterRegistry`. Never touches a client's socket or session.
 
 pub mod claims;
-mod compat;
 pub mod discovery;
-#[doc(hidden)]
 pub mod fuzz;
 pub mod gossip;
-#[doc(hidden)]
-pub mod internal;
 mod links;
 mod members;
 mod messages;
@@ -21,11 +17,12 @@ mod start;
 mod tests;
 pub mod versions;
 
-pub use compat::*;
 pub use members::roster::Members;
 pub use messages::replica::RetainedParts;
 pub use monitor::known_addresses::SaveAddresses;
 pub use routes::sum::RouteSum;
+pub use start::saved_copies::SavedCopies;
+pub use start::saved_queues::{DamagedQueues, LoadedQueues, RestoredQueues, SavedQueues};
 pub use start::{Cluster, Inputs, StartError, try_bind};
 
 /// The state of a member, as `cluster status` prints it.

@@ -1,5 +1,6 @@
 //! `[authz]`: the sources of permissions, their order, and the cache of their answers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Auth;
@@ -25,6 +26,10 @@ pub struct Authz {
     pub cache_size: usize,
     /// How long an answer is valid while its source is down; zero if it is not used then.
     pub stale_for: Duration,
+    /// Whether access rules see topics with their mountpoint.
+    pub include_mountpoint: bool,
+    /// The users to whom no access rule applies.
+    pub superusers: BTreeSet<String>,
 }
 
 impl Default for Authz {
@@ -38,6 +43,8 @@ impl Default for Authz {
             cache_for: 60 * SECOND,
             cache_size: 32,
             stale_for: Duration::ZERO,
+            include_mountpoint: false,
+            superusers: BTreeSet::new(),
         }
     }
 }
@@ -106,7 +113,15 @@ pub(super) fn read(r: &mut Reader) -> Authz {
         cache_for: r.duration("authz.cache_for", default.cache_for, Duration::ZERO..=DAY),
         cache_size: r.integer("authz.cache_size", default.cache_size, 1..=100_000),
         stale_for: if uses_cache { stale_for } else { Duration::ZERO },
+        include_mountpoint: r.boolean("authz.include_mountpoint", default.include_mountpoint),
+        superusers: read_superusers(r),
     }
+}
+
+fn read_superusers(r: &mut Reader) -> BTreeSet<String> {
+    // The full name of a tenant's user has a control character.
+    let name = |text: &str| (!text.is_empty() && !text.contains(char::is_control)).then(|| text.to_owned());
+    r.list("authz.superusers", "a list of user names, as in [\"backend\"]", name).into_iter().collect()
 }
 
 pub(super) fn check(r: &mut Reader, auth: &Auth) {

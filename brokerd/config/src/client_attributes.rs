@@ -1,7 +1,9 @@
 //! `[[client_attrs]]`: attributes that the node takes from a client's names, certificate or token.
 
+use super::mountpoint::{Mountpoint, Variable};
 use super::reader::Reader;
 use super::rows::InlineTableReader;
+use super::{Config, Listener};
 
 /// The maximum number of attributes of one client.
 pub const MAX_CLIENT_ATTRIBUTES: usize = 32;
@@ -16,7 +18,6 @@ const SOURCES: [(&str, AttributeSource); 6] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClientAttribute {
     pub name: String,
     pub source: AttributeSource,
@@ -25,7 +26,6 @@ pub struct ClientAttribute {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AttributeSource {
     Username,
     ClientId,
@@ -80,4 +80,31 @@ fn read_one(row: &mut InlineTableReader<'_>) -> Result<ClientAttribute, String> 
         why.map_or(Ok(()), |why| Err(format!("regex = \"{text}\": {why}")))?;
     }
     Ok(ClientAttribute { name: name.to_owned(), source, regex: regex.map(str::to_owned) })
+}
+
+/// Refuses settings with which no client could ever connect.
+pub(super) fn check(r: &mut Reader, config: &Config) {
+    let declared = &config.client_attributes;
+    if config.auth.jwt.is_none() && declared.iter().any(|it| matches!(it.source, AttributeSource::Claim(_))) {
+        r.refuse("client_attrs", "an entry reads a claim, but tokens are not accepted: configure [auth.jwt]");
+    }
+    let has_external_logins = config.auth.jwt.is_some() || config.auth.logins().next().is_some();
+    let is_missing = |name: &&str| !has_external_logins && declared.iter().all(|it| it.name != *name);
+    for (section, Listener { scope, .. }) in config.listeners.iter() {
+        let key = |key: &str| format!("{section}.{key}");
+        let variables = || scope.mountpoint.iter().flat_map(Mountpoint::variables);
+        let of_mountpoint = variables().filter_map(Variable::attribute).find(is_missing);
+        let of_tenant = scope.tenant.attribute().filter(is_missing);
+        for (setting, attribute) in [("mountpoint", of_mountpoint), ("tenant", of_tenant)] {
+            if let Some(attribute) = attribute {
+                let why = format!(
+                    "no client has the attribute `{attribute}`: add it to [[client_attrs]], and restart the node"
+                );
+                r.refuse(&key(setting), why);
+            }
+        }
+        if !r.is_set(&key("tenant")) && variables().any(|it| *it == Variable::Tenant) {
+            r.refuse(&key("mountpoint"), format!("its clients have no tenant: set {}", key("tenant")));
+        }
+    }
 }

@@ -7,7 +7,7 @@ use super::backends::{self, AuthBackend, BackendKind, Role};
 use super::discovery::{is_cleartext, is_url};
 use super::notation::is_path;
 use super::reader::{Reader, SYSTEM_CA};
-use super::{Auth, Config, JwtClaims};
+use super::{Auth, Config};
 
 const KEYS_HINT: &str = "a path, or an https URL, as in https://id.example.org/jwks";
 pub(super) const URL_HINT: &str = "an http or https URL, as in https://users.example.org/mqtt";
@@ -200,8 +200,8 @@ fn read_login(r: &mut Reader, kind: BackendKind, queue: Option<usize>) -> Option
     Some(AuthLogin { backend, on_down, cache_for, refused_for, ignore_4xx, password_hash })
 }
 
-pub(super) fn check(r: &mut Reader, config: &Config, claims: &JwtClaims) {
-    let Auth { jwt, identities, .. } = &config.auth;
+pub(super) fn check(r: &mut Reader, config: &Config) {
+    let Auth { jwt, jwt_claims: claims, identities, .. } = &config.auth;
     for key in ["issuer", "audience", "username", "groups", "acl", "tls_ca"].map(|name| format!("auth.jwt.{name}")) {
         let claim = [("issuer", "iss"), ("audience", "aud")].into_iter().find(|(name, _)| key.ends_with(name));
         let is_needed = claim.is_some_and(|(_, claim)| !claims.optional.contains(&claim));

@@ -15,7 +15,6 @@ const TOPIC_HINT: &str = "a list of 1 to 64 topic filters of at most 1024 bytes,
 const RESERVED_LEVELS: [&str; 7] = ["$share", "$queue", "$exclusive", "$delayed", "$SYS", "$rule", "$bridge"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct History {
     pub name: String,
     pub filters: Vec<String>,

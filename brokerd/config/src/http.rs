@@ -23,7 +23,7 @@ pub struct Http {
     pub tls: Option<OwnTls>,
     pub api_key_file: Option<PathBuf>,
     /// The file with the users who can log in, and their password hashes.
-    pub people_file: Option<PathBuf>,
+    pub users_file: Option<PathBuf>,
     /// The names and roles of these users. The others are viewers, or administrators if the list is empty.
     pub roles: Vec<(String, String)>,
     /// The host names by which browsers may address this node.
@@ -42,7 +42,7 @@ pub(super) fn read(r: &mut Reader) -> Http {
         behind_proxy: r.boolean("http.behind_proxy", false),
         tls: server_tls::read(r, "http"),
         api_key_file: r.path("http.api_key_file"),
-        people_file: r.path("http.users_file"),
+        users_file: r.path("http.users_file"),
         roles: r.list("http.roles", ROLES_HINT, role),
         hosts: r.list("http.hosts", HOSTS_HINT, host),
     }

@@ -8,7 +8,6 @@ use super::network::Network;
 use super::reader::Reader;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HttpProxies {
     trusted: Vec<Network>,
     /// Whether a client is refused if it comes through a proxy that is not trusted.

@@ -4,13 +4,12 @@ use super::external_auth::read_text;
 use super::mountpoint::Variable;
 use super::reader::Reader;
 
-pub(super) const KEYS: [&str; 4] =
+const KEYS: [&str; 4] =
     ["auth.jwt.optional_claims", "auth.jwt.verify_claims", "auth.jwt.tenant", "auth.jwt.verify_iat"];
 const OPTIONAL_HINT: &str = "a list of iss, aud, exp and sub, as in [\"iss\", \"aud\"]";
 const VERIFY_HINT: &str = "a list of CLAIM=VALUE, as in [\"stage=prod\", \"device=${clientid}\"]";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JwtClaims {
     /// The claims that a token may lack. `sub` stands for the claim with the user name.
     pub optional: Vec<&'static str>,
@@ -23,7 +22,6 @@ pub struct JwtClaims {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClaimValue {
     Text(String),
     /// The user name in the CONNECT.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
 use files::toml_limits::{self, Excess};
-use proto::renamed;
 use toml::de::{DeTable, DeValue};
 
 use super::value::Value;
@@ -83,9 +82,7 @@ pub(super) fn merge(sources: &Sources, problems: &mut Vec<Problem>) -> Entries {
 
 /// The keys that are set under another name, each with the name that the readers know.
 fn other_names(entries: &Entries) -> Vec<(String, String)> {
-    let old = renamed::KEYS.into_iter().filter(|(old, _)| entries.contains_key(*old));
-    let common = entries.keys().filter_map(|key| Some((key.clone(), own_tls_name(key)?)));
-    old.map(|(old, new)| (old.to_owned(), new.to_owned())).chain(common).collect()
+    entries.keys().filter_map(|key| Some((key.clone(), own_tls_name(key)?))).collect()
 }
 
 /// `tls_certificate`, `tls_key` and `tls_ca` also work in the sections that have their own names for these files.

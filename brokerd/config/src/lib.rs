@@ -12,16 +12,12 @@ mod bridges;
 mod client_attributes;
 mod client_queues;
 mod common_name;
-mod compat;
 mod discovery;
 mod effect;
-mod extensions;
 mod external_auth;
 mod history;
 mod http;
 mod http_proxies;
-#[doc(hidden)]
-pub mod internal;
 mod jwt_claims;
 mod layers;
 mod listen;
@@ -44,7 +40,7 @@ mod settings;
 mod sizes;
 mod sources;
 mod sql;
-mod stored;
+pub mod stored;
 mod syntax;
 mod tenant_isolation;
 mod tenants;
@@ -66,10 +62,8 @@ pub use client_attributes::{
 };
 pub use client_queues::ClientQueue;
 pub use common_name::CommonNameUse;
-pub use compat::*;
 pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
 pub use effect::Effect;
-pub use extensions::Extensions;
 pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
 pub use history::History;
 pub use http::Http;
@@ -90,29 +84,21 @@ pub use running::{Change, Plan, Running};
 pub use server_tls::OwnTls;
 pub use settings::{Setting, settings};
 pub use sources::{FileText, Machine, NodeDefaults, Sources};
-pub use tenants::{
+pub use tenants::{MAX_LIMIT_SECTIONS, 
     DEFAULT_MOUNTPOINT, ListenerScope, SEPARATE_CLIENT_IDS, TenantLimits, TenantRoots, TenantSource, Tenants,
     is_tenant_name,
 };
 pub use types::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
     FlappingDetect, Health, Log, LogFormat, Mqtt, Node, Persistence, QueuePriority, Redis, Rewrite, RewriteAction,
-    Secret, SharedStrategy, SqlServer, SqlTls, Sys, WhenFull,
+    Secret, SharedStrategy, Sparkplug, SqlServer, SqlTls, Sys, WhenFull,
 };
 pub use unavailable::unavailable;
 
 /// Resolves the configuration, or returns all its problems in the order of the sources. Each key that is unknown, of a
 /// wrong type, out of range or in conflict with another key has one problem.
-///
-/// The keys of [`Extensions`] are refused, because the result cannot hold them. [`Running::load`] accepts them.
 pub fn load(sources: &Sources) -> Result<Config, Vec<Problem>> {
-    let ((config, extensions), mut reader) = resolve(sources);
-    if let Some(key) = extensions.key_in_use(&reader) {
-        reader.refuse(
-            &key,
-            "this program would ignore it: it must use `brokerd::embed`, or `Running::load` and `StartOptions::origin`",
-        );
-    }
+    let (config, reader) = resolve(sources);
     into_result(config, reader)
 }
 
@@ -125,22 +111,19 @@ fn into_result<T>(config: T, reader: Reader) -> Result<T, Vec<Problem>> {
     Err(problems)
 }
 
-type Resolved = (Config, Extensions);
-
-fn resolve(sources: &Sources) -> (Resolved, Reader) {
+fn resolve(sources: &Sources) -> (Config, Reader) {
     let mut problems = Vec::new();
     let entries = layers::merge(sources, &mut problems);
     resolve_entries(entries, problems, sources)
 }
 
-fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &Sources) -> (Resolved, Reader) {
+fn resolve_entries(entries: layers::Entries, problems: Vec<Problem>, sources: &Sources) -> (Config, Reader) {
     let mut reader = Reader::new(entries, problems);
     let mut config = sections::read(&mut reader, sources);
-    let extensions = extensions::read(&mut reader, &mut config);
-    rules::check(&mut reader, &mut config, &extensions);
+    rules::check(&mut reader, &mut config);
     reader.warn_unsafe_files();
     reader.warn_comment_in_secret();
     config.warnings = reader.take_warnings();
     reader.refuse_unknown(&sources.environment, sections::unsupported_key_hint);
-    ((config, extensions), reader)
+    (config, reader)
 }

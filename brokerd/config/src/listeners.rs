@@ -10,7 +10,9 @@ use super::network::Network;
 use super::notation::{NAME_HINT, is_path, is_safe_dir_name, loopback};
 use super::reader::Reader;
 use super::sections::{ADDRESS_HINT, BILLION, MAX_PACKET_SIZE};
-use super::{Authenticator, authenticators};
+use super::{
+    Authenticator, CommonNameUse, HttpProxies, ListenerScope, authenticators, common_name, http_proxies, tenants,
+};
 
 /// Each listener is a task. A higher count points to a bug in a configuration generator.
 const MAX_LISTENERS: usize = 64;
@@ -97,8 +99,7 @@ pub struct Listener {
     pub allow_anonymous: bool,
     /// The authenticators for this listener's clients, in order.
     pub sources: Arc<[Authenticator]>,
-    /// The tenant of all its clients; empty if they have none, or if it is a client attribute.
-    pub tenant: Arc<str>,
+    pub scope: ListenerScope,
     /// Whether every connection begins with a PROXY protocol header.
     pub proxy_protocol: bool,
     /// The networks that may send this header; empty is only this machine.
@@ -108,9 +109,17 @@ pub struct Listener {
     pub path: Option<String>,
     /// The origins of web pages that may connect, or `*`. If empty, only the listener's other protections apply.
     pub origins: Vec<String>,
+    /// `None` if the listener ignores `X-Forwarded-For`.
+    pub http_proxies: Option<HttpProxies>,
 }
 
 impl Listener {
+    /// Replaces nothing without TLS.
+    #[must_use]
+    pub fn common_name(&self) -> CommonNameUse {
+        self.tls.as_ref().map(|tls| tls.common_name).unwrap_or_default()
+    }
+
     /// Whether clients from other machines can connect, directly or through a load balancer.
     #[must_use]
     pub fn is_open(&self) -> bool {
@@ -172,6 +181,7 @@ pub struct Tls {
     pub require_client_certificate: bool,
     /// The maximum number of running and queued TLS handshakes.
     pub max_handshakes: usize,
+    pub common_name: CommonNameUse,
 }
 
 /// Reads all listeners. If there are none, there is a default one.
@@ -221,12 +231,13 @@ fn read_listener(r: &mut Reader, kind: Kind, name: &str) -> Listener {
         max_packet_size: r.is_set(&key("max_packet_size")).then_some(limit),
         allow_anonymous: r.boolean(&key("allow_anonymous"), false),
         sources: authenticators::read(r, &key("sources")).into(),
-        tenant: Arc::default(), // read with the mountpoint
+        scope: tenants::read_listener_scope(r, &section),
         proxy_protocol: r.boolean(&key("proxy_protocol"), false),
         proxy_protocol_from: read_networks(r, kind, &key("proxy_protocol_from")),
         tls: kind.has_tls().then(|| read_tls(r, &section)),
         path: kind.has_web_socket().then(|| read_ws_path(r, &key("path"))),
         origins: if kind.has_web_socket() { r.list(&key("origins"), ORIGINS_HINT, parse_origin) } else { Vec::new() },
+        http_proxies: http_proxies::read(r, kind, &section),
     }
 }
 
@@ -289,6 +300,7 @@ fn read_tls(r: &mut Reader, section: &str) -> Tls {
         crl,
         require_client_certificate,
         max_handshakes: r.integer(&format!("{section}.max_handshakes"), 256, 1..=1_000_000),
+        common_name: common_name::read(r, section, require_client_certificate),
     }
 }
 

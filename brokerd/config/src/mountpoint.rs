@@ -8,7 +8,6 @@ pub(super) const MOUNTPOINT_HINT: &str = "topic levels that end with /, as in \"
 const MAX_TEMPLATE_LEN: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Mountpoint {
     levels: Vec<Level>,
 }
@@ -23,7 +22,6 @@ struct Level {
 
 /// A placeholder of a [`Mountpoint`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Variable {
     Username,
     ClientId,

@@ -56,9 +56,6 @@ impl Reader {
         self.entries.contains_key(key)
     }
 
-    pub(super) fn first_key_with(&self, prefix: &str) -> Option<String> {
-        self.entries.keys().find(|key| key.starts_with(prefix)).cloned()
-    }
 
     pub(super) fn is_known(&self, key: &str) -> bool {
         self.known.contains_key(key)

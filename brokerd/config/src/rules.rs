@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use super::reader::Reader;
-use super::{Bind, Config, Discovery, Endpoint, Extensions, Listen, Persistence, Secret, discovery};
+use super::{Bind, Config, Discovery, Endpoint, Listen, Persistence, Secret, discovery};
 
 /// The minimum length of `cluster.secret` in bytes. One captured datagram lets an attacker guess it offline.
 const MIN_SECRET_LEN: usize = 16;
@@ -16,15 +16,16 @@ const MISSING_SECRET_ERROR: &str = "clustering needs a secret: create one with `
                          cluster.secret_file or cluster.secret on every node";
 
 /// Checks the configuration, and sets values that depend on other keys.
-pub(super) fn check(reader: &mut Reader, config: &mut Config, extensions: &Extensions) {
+pub(super) fn check(reader: &mut Reader, config: &mut Config) {
+    super::client_attributes::check(reader, config);
     load_secret(reader, config);
     let Persistence { redis, postgres, mysql, .. } = &mut config.persistence;
     load_password(reader, "persistence.redis", redis.password_file.as_deref(), &mut redis.password);
     load_password(reader, "persistence.postgres", postgres.password_file.as_deref(), &mut postgres.password);
     load_password(reader, "persistence.mysql", mysql.password_file.as_deref(), &mut mysql.password);
-    super::external_auth::check(reader, config, &extensions.jwt);
+    super::external_auth::check(reader, config);
     super::authenticators::check(reader, config);
-    super::tenant_isolation::check(reader, config, extensions);
+    super::tenant_isolation::check(reader, config);
     super::authz::check(reader, &config.auth);
     check_listeners(reader, config);
     check_cluster(reader, config);

@@ -8,15 +8,12 @@ use super::layers::{self, Entries, Entry};
 use super::reader::redacted;
 use super::tenants::{DEFAULT_MOUNTPOINT, SEPARATE_CLIENT_IDS};
 use super::value::Value;
-use super::{
-    Config, Extensions, Problem, Resolved, Setting, Source, Sources, into_result, resolve, resolve_entries, settings,
-};
+use super::{Config, Problem, Setting, Source, Sources, into_result, load, resolve_entries, settings};
 
 /// The values that a node uses. After a reload, those that need a restart may differ from the file.
 #[derive(Clone, Debug)]
 pub struct Running {
     pub(crate) config: Config,
-    pub(crate) extensions: Extensions,
     pub(crate) entries: Entries,
 }
 
@@ -42,29 +39,15 @@ pub struct Plan {
 }
 
 impl Running {
-    /// Like [`super::load`], with the [`Extensions`].
-    ///
     /// # Errors
     /// All problems of the sources.
     pub fn load(sources: &Sources) -> Result<Self, Vec<Problem>> {
-        let (config, extensions) = load_all(sources)?;
-        Ok(Self { config, extensions, entries: layers::merge(sources, &mut Vec::new()) })
-    }
-
-    /// `config` is the result of [`super::load`] for `sources`.
-    #[must_use]
-    pub fn new(sources: &Sources, config: Config) -> Self {
-        Self { config, extensions: resolve(sources).0.1, entries: layers::merge(sources, &mut Vec::new()) }
+        Ok(Self { config: load(sources)?, entries: layers::merge(sources, &mut Vec::new()) })
     }
 
     #[must_use]
     pub const fn config(&self) -> &Config {
         &self.config
-    }
-
-    #[must_use]
-    pub const fn extensions(&self) -> &Extensions {
-        &self.extensions
     }
 
     /// Like [`super::settings`], with the values in force.
@@ -74,16 +57,15 @@ impl Running {
         let mut add_default = |key: String, value| {
             entries.entry(key).or_insert(Entry { value, raw: None, source: Source::Default });
         };
-        add_default(SEPARATE_CLIENT_IDS.to_owned(), Value::Boolean(self.extensions.tenants.separate_client_ids));
-        for ((kind, name), _) in self.extensions.listeners.iter().filter(|(_, scope)| scope.is_mountpoint_implied) {
-            add_default(format!("listeners.{}.{name}.mountpoint", kind.name()), Value::Text(DEFAULT_MOUNTPOINT.into()));
+        add_default(SEPARATE_CLIENT_IDS.to_owned(), Value::Boolean(self.config.tenants.separate_client_ids));
+        for (section, _) in self.config.listeners.iter().filter(|(_, listener)| listener.scope.is_mountpoint_implied) {
+            add_default(format!("{section}.mountpoint"), Value::Text(DEFAULT_MOUNTPOINT.into()));
         }
         settings::with_defaults(entries)
     }
 
     /// The secret files that a node reloads when they change: those of auth backends, tokens and API keys. Bridges and
     /// the store read their files for each connection.
-    #[doc(hidden)]
     #[must_use]
     pub fn secret_files(&self) -> Vec<PathBuf> {
         const SUFFIXES: [&str; 5] = ["_file", ".tls_ca", ".tls_certificate", ".tls_key", ".jwt.keys"];
@@ -92,7 +74,6 @@ impl Running {
     }
 
     /// The other files that only a reload reads.
-    #[doc(hidden)]
     #[must_use]
     pub fn reloaded_files(&self) -> Vec<PathBuf> {
         self.paths(|key| {
@@ -110,10 +91,10 @@ impl Running {
     /// # Errors
     /// The sources are invalid, or their live keys are valid only together with a change that needs a restart.
     pub fn plan(&self, sources: &Sources) -> Result<Plan, Vec<Problem>> {
-        let after_restart = load_all(sources).map_err(without_webhook_paths)?;
+        let after_restart = load(sources).map_err(without_webhook_paths)?;
         let given = layers::merge(sources, &mut Vec::new());
-        let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.0.cluster.secret.is_some();
-        let starts_http = self.config.http.listen.is_none() && after_restart.0.http.listen.is_some();
+        let toggles_cluster = self.config.cluster.secret.is_some() != after_restart.cluster.secret.is_some();
+        let starts_http = self.config.http.listen.is_none() && after_restart.http.listen.is_some();
         let effect_of = |key: &str| match effect::for_key(key) {
             _ if starts_http && key.starts_with("http.") => Effect::Live,
             Some(Effect::Live) if !(toggles_cluster && effect::SECRETS.contains(&key)) => Effect::Live,
@@ -138,14 +119,14 @@ impl Running {
             let [old, new] = [old, new].map(|entry| entry.map(|entry| without_webhook_path(key, redacted(key, entry))));
             changes.push(Change { key: key.clone(), old, new, effect });
         }
-        let ((config, extensions), after_restart) = (self.resolve_next(entries.clone(), sources)?, after_restart.0);
+        let config = self.resolve_next(entries.clone(), sources)?;
         for change in self.implicit_changes(&after_restart) {
             if changes.iter().all(|known| known.key != change.key) {
                 changes.push(change);
             }
         }
         changes.sort_by(|a, b| a.key.cmp(&b.key));
-        Ok(Plan { next: Self { config, extensions, entries }, after_restart, changes })
+        Ok(Plan { next: Self { config, entries }, after_restart, changes })
     }
 
     fn restore_entry(&self, key: &str, entries: &mut Entries) {
@@ -156,16 +137,16 @@ impl Running {
     }
 
     /// Whether only the notation of a key has changed, as from `60s` to `1m`. That is no reason for a restart.
-    fn is_equivalent(&self, key: &str, given: &Entries, sources: &Sources, new: &Resolved) -> bool {
+    fn is_equivalent(&self, key: &str, given: &Entries, sources: &Sources, new: &Config) -> bool {
         let mut entries = given.clone();
         self.restore_entry(key, &mut entries);
         let (with_old, reader) = resolve_entries(entries, Vec::new(), sources);
-        let with_new_warnings = |(old, rest)| (Config { warnings: new.0.warnings.clone(), ..old }, rest);
+        let with_new_warnings = |old| Config { warnings: new.warnings.clone(), ..old };
         into_result(with_old, reader).map(with_new_warnings).is_ok_and(|old| old == *new)
     }
 
-    fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Resolved, Vec<Problem>> {
-        let ((mut config, extensions), reader) = resolve_entries(entries, Vec::new(), sources);
+    fn resolve_next(&self, entries: Entries, sources: &Sources) -> Result<Config, Vec<Problem>> {
+        let (mut config, reader) = resolve_entries(entries, Vec::new(), sources);
         // The store keeps its last password, even if that file is gone.
         let (next, running) = (&mut config.persistence, &self.config.persistence);
         next.redis.clone_from(&running.redis);
@@ -177,7 +158,7 @@ impl Running {
         for problem in &mut problems {
             problem.why.push_str(" (the file is valid, but only after a restart of the node)");
         }
-        if problems.is_empty() { Ok((config, extensions)) } else { Err(without_webhook_paths(problems)) }
+        if problems.is_empty() { Ok(config) } else { Err(without_webhook_paths(problems)) }
     }
 
     /// Changes that no key shows: added or removed listeners with a default address.
@@ -192,11 +173,6 @@ impl Running {
         }
         changes
     }
-}
-
-fn load_all(sources: &Sources) -> Result<Resolved, Vec<Problem>> {
-    let (resolved, reader) = resolve(sources);
-    into_result(resolved, reader)
 }
 
 /// The path of a webhook is often its only secret.

@@ -12,7 +12,7 @@ use super::reader::Reader;
 use super::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,
     FlappingDetect, Health, LOG_FILTERS, Log, LogFormat, Mqtt, Node, Persistence, QueuePriority, Rewrite,
-    RewriteAction, SharedStrategy, Sources, Sys, WhenFull, discovery, is_log_filter, listeners,
+    RewriteAction, SharedStrategy, Sources, Sparkplug, Sys, WhenFull, discovery, is_log_filter, listeners,
 };
 
 const KIB: usize = 1 << 10;
@@ -42,9 +42,12 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
     {
         reader.section(section);
     }
+    let node = read_node(reader, sources);
+    let listeners = listeners::read(reader);
+    let has_tenants = listeners.with_tenants().next().is_some();
     let mut config = Config {
-        node: read_node(reader, sources),
-        listeners: listeners::read(reader),
+        node,
+        listeners,
         auth: read_auth(reader),
         mqtt: read_mqtt(reader),
         persistence: read_persistence(reader),
@@ -54,6 +57,11 @@ pub(super) fn read(reader: &mut Reader, sources: &Sources) -> Config {
         queues: super::client_queues::read(reader),
         bridges: super::bridges::read(reader),
         rules: Vec::new(),
+        client_attributes: super::client_attributes::read(reader),
+        tenants: super::tenants::read(reader, has_tenants),
+        histories: super::history::read(reader),
+        sparkplug: read_sparkplug(reader),
+        stored: super::stored::read(reader),
         sys: read_sys(reader),
         cluster: read_cluster(reader),
         admin: read_admin(reader),
@@ -119,6 +127,7 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
         drain_wait: r.duration("node.drain_wait", secs(5), secs(0)..=secs(3600)),
         drain_on_stop: r.duration("node.drain_on_stop", secs(5), secs(0)..=secs(3600)),
         reload_on_change: r.boolean("node.reload_on_change", false),
+        connection_log_bytes: r.size("node.connection_log_bytes", 32 * MIB, 0..=GIB),
     }
 }
 
@@ -140,11 +149,14 @@ fn default_data_dir(sources: &Sources, name: &str) -> Option<PathBuf> {
 fn read_auth(r: &mut Reader) -> Auth {
     let hash_queue = r.integer("auth.hash_queue", 1000, 0..=1_000_000);
     let [http, postgres, mysql, redis] = super::external_auth::read_logins(r, hash_queue);
+    let jwt = super::external_auth::read_jwt(r);
     Auth {
         password_file: r.path("auth.password_file"),
         identities: r.boolean("auth.identities", false),
         sources: super::authenticators::read(r, "auth.sources"),
-        jwt: super::external_auth::read_jwt(r),
+        jwt_claims: super::jwt_claims::read(r, jwt.is_some()),
+        jwt_refresh_interval: r.duration("auth.jwt.refresh_interval", secs(300), secs(10)..=secs(86_400)),
+        jwt,
         http,
         postgres,
         mysql,
@@ -163,6 +175,10 @@ fn read_auth(r: &mut Reader) -> Auth {
             max_count: r.integer("auth.flapping_detect.max_count", 15, 1..=1_000_000),
             ban_time: r.duration("auth.flapping_detect.ban_time", secs(300), secs(1)..=secs(365 * 86_400)),
         },
+        ignores_clientid_override: !r.boolean("auth.enforce_clientid_override", true),
+        certificate_ignores_username: r.boolean("auth.certificate_ignores_username", false),
+        strict: r.boolean("auth.strict", false),
+        lower_case_hashes: r.boolean("auth.lower_case_hashes", false),
     }
 }
 
@@ -230,13 +246,13 @@ fn read_persistence(r: &mut Reader) -> Persistence {
     ];
     let commits = [("group", Commit::Group), ("every", Commit::Every), ("none", Commit::None)];
     let backend = r.choice("persistence.backend", &backends).unwrap_or(Backend::Disk);
-    let copies = r.integer("persistence.replicas", 1, 0..=1);
-    let copies = if r.is_set("persistence.replicas") { copies } else { u32::from(backend == Backend::Disk) };
+    let replicas = r.integer("persistence.replicas", 1, 0..=1);
+    let replicas = if r.is_set("persistence.replicas") { replicas } else { u32::from(backend == Backend::Disk) };
     let reserve = r.size("persistence.disk.reserve", 256 * MIB, 0..=TIB) as u64;
     Persistence {
         backend,
         commit: r.choice("persistence.commit", &commits).unwrap_or(Commit::Group),
-        copies,
+        replicas,
         pending_bytes: r.size("persistence.pending_bytes", 64 * MIB, MIB..=TIB),
         disk: Disk {
             reserve: r.is_set("persistence.disk.reserve").then_some(reserve),
@@ -257,6 +273,7 @@ fn read_persistence(r: &mut Reader) -> Persistence {
         max_offline_sessions: r.integer("persistence.max_offline_sessions", 1_000_000, 0..=BILLION),
         max_retained: r.integer("persistence.max_retained", 1_000_000, 0..=BILLION),
         max_retained_bytes: r.size("persistence.max_retained_bytes", GIB, 0..=TIB),
+        max_retained_payload: r.size("persistence.max_retained_payload", 0, 0..=256 * MIB),
     }
 }
 
@@ -302,7 +319,14 @@ fn read_queue_priority(r: &mut Reader) -> Vec<QueuePriority> {
 fn read_sys(r: &mut Reader) -> Sys {
     let allowed = "0s, or a time with its unit (ms, s, m, h, d), from 100ms to 1d";
     let fits = |it: &Duration| it.is_zero() || (ms(100)..=secs(86_400)).contains(it);
-    Sys { interval: r.text("sys.interval", allowed, |text| parse_duration(text).filter(fits)).unwrap_or(secs(60)) }
+    Sys {
+        interval: r.text("sys.interval", allowed, |text| parse_duration(text).filter(fits)).unwrap_or(secs(60)),
+        client_events: r.boolean("sys.client_events", false),
+    }
+}
+
+pub(super) fn read_sparkplug(r: &mut Reader) -> Sparkplug {
+    Sparkplug { aware: r.boolean("sparkplug.aware", false) }
 }
 
 fn read_cluster(r: &mut Reader) -> Cluster {
@@ -310,6 +334,7 @@ fn read_cluster(r: &mut Reader) -> Cluster {
     let seed = "a list of HOST:PORT or HOST, as in [\"10.0.0.1:7946\", \"10.0.0.2\"]";
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
+    r.integer("cluster.protocol", 3, 3..=3); // existing files may have the key
     let pair_timeout = r.duration("cluster.pair_timeout", secs(20), secs(1)..=secs(3600));
     Cluster {
         name: r.string("cluster.name", NAME_HINT, is_safe_dir_name).unwrap_or_else(|| "brokerd".into()),
@@ -319,7 +344,6 @@ fn read_cluster(r: &mut Reader) -> Cluster {
         discovery: discovery::read(r),
         secret: r.text("cluster.secret", "a text of 16 bytes or more", parse_secret),
         accept_secrets: r.list("cluster.accept_secrets", "a list of at most 3 texts of 16 bytes or more", parse_secret),
-        protocol: r.integer("cluster.protocol", 3, 1..=3),
         subscribe_timeout: r.duration("cluster.subscribe_timeout", ms(2_500), ms(1)..=longest_wait),
         claim_timeout: r.duration("cluster.claim_timeout", ms(2_000), ms(1)..=longest_wait),
         join_timeout: r.duration("cluster.join_timeout", secs(5), ms(100)..=secs(3600)),
@@ -333,8 +357,8 @@ fn read_cluster(r: &mut Reader) -> Cluster {
         max_clock_skew: r.duration("cluster.max_clock_skew", secs(60), secs(1)..=secs(86_400)),
         peer_queue: r.size("cluster.peer_queue", 16 * MIB, 64 * KIB..=4 * GIB),
         link_delay: r.duration("cluster.link_delay", ms(2), ms(0)..=ms(100)),
-        away_queue: r.size("cluster.offline_queue", 64 * MIB, 0..=64 * GIB),
-        away_time: r.duration("cluster.offline_time", secs(3600), ms(0)..=secs(7 * 86_400)),
+        offline_queue: r.size("cluster.offline_queue", 64 * MIB, 0..=64 * GIB),
+        offline_time: r.duration("cluster.offline_time", secs(3600), ms(0)..=secs(7 * 86_400)),
         max_wills_bytes: r.size("cluster.max_wills_bytes", 64 * MIB, 0..=64 * GIB),
     }
 }

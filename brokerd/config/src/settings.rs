@@ -49,11 +49,6 @@ pub(super) fn with_defaults(given: Entries) -> Vec<Setting> {
         all.retain(|key, _| !matches!(key.as_str(), "persistence.postgres.database" | "persistence.postgres.tls"));
     }
     all.extend(given);
-    for (old, new) in proto::renamed::KEYS {
-        if let Some(entry) = all.get(new).cloned() {
-            all.insert(old.to_owned(), entry);
-        }
-    }
     rows(&all)
 }
 

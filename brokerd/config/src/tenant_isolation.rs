@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use super::reader::Reader;
 use super::tenants::{ALLOW_OVERLAP, DEFAULT_MOUNTPOINT, SHARED_SOURCES};
 use super::{
-    AttributeSource, AuthBackend, AuthBody, AuthTarget, Authenticator, ClaimValue, Config, Extensions, Listener,
-    ListenerScope, TenantSource, attribute_name,
+    AttributeSource, AuthBackend, AuthBody, AuthTarget, Authenticator, ClaimValue, Config, Listener, ListenerScope,
+    TenantSource, attribute_name,
 };
 
 /// A listener, with what separates its clients from others.
@@ -21,18 +21,18 @@ struct Scoped<'a> {
 }
 
 /// Call this when the listeners have their sources.
-pub(super) fn check(r: &mut Reader, config: &Config, extensions: &Extensions) {
+pub(super) fn check(r: &mut Reader, config: &Config) {
     let listeners: Vec<Scoped<'_>> =
-        config.listeners.iter().filter_map(|(section, it)| Scoped::new(section, it, extensions)).collect();
-    if !extensions.tenants.allow_overlapping_mountpoints {
+        config.listeners.iter().map(|(section, it)| Scoped::new(section, it, config)).collect();
+    if !config.tenants.allow_overlapping_mountpoints {
         check_mountpoints(r, &listeners);
     }
-    for source in Authenticator::ALL.into_iter().filter(|it| !extensions.tenants.shared_sources.contains(it)) {
+    for source in Authenticator::ALL.into_iter().filter(|it| !config.tenants.shared_sources.contains(it)) {
         let asking: Vec<&Scoped<'_>> = listeners.iter().filter(|it| it.listener.sources.contains(&source)).collect();
         if source == Authenticator::Certificate {
-            check_certificates(r, &listeners, extensions);
+            check_certificates(r, &listeners);
         } else if source == Authenticator::Jwt && config.auth.jwt.is_some() {
-            check_tokens(r, &asking, config, extensions);
+            check_tokens(r, &asking, config);
         } else if let Some(login) = config.auth.logins().find(|it| Some(it.backend.kind) == source.backend()) {
             check_backend(r, &asking, &login.backend);
         }
@@ -40,10 +40,10 @@ pub(super) fn check(r: &mut Reader, config: &Config, extensions: &Extensions) {
 }
 
 impl<'a> Scoped<'a> {
-    fn new(section: String, listener: &'a Listener, extensions: &'a Extensions) -> Option<Self> {
-        let scope = extensions.listeners.get(&(listener.kind, listener.name.clone()))?;
-        let declared = extensions.client_attributes.iter().filter(|it| Some(&*it.name) == scope.tenant.attribute());
-        Some(Self { section, listener, scope, tenant_sources: declared.map(|it| &it.source).collect() })
+    fn new(section: String, listener: &'a Listener, config: &'a Config) -> Self {
+        let scope = &listener.scope;
+        let declared = config.client_attributes.iter().filter(|it| Some(&*it.name) == scope.tenant.attribute());
+        Self { section, listener, scope, tenant_sources: declared.map(|it| &it.source).collect() }
     }
 
     /// Whether only the answer of a login can name its tenant.
@@ -96,8 +96,8 @@ fn way_out(source: &str) -> String {
     format!("If that is intended, add \"{source}\" to {SHARED_SOURCES}")
 }
 
-fn check_tokens(r: &mut Reader, listeners: &[&Scoped<'_>], config: &Config, extensions: &Extensions) {
-    let claims = &extensions.jwt;
+fn check_tokens(r: &mut Reader, listeners: &[&Scoped<'_>], config: &Config) {
+    let claims = &config.auth.jwt_claims;
     let verifies = |wanted: ClaimValue| claims.verified.iter().any(|(_, value)| *value == wanted);
     let is_in_token = |source: &&AttributeSource| match source {
         AttributeSource::Claim(_) => true,
@@ -144,7 +144,7 @@ fn check_backend(r: &mut Reader, listeners: &[&Scoped<'_>], backend: &AuthBacken
 }
 
 /// Where a client needs a certificate and no login, the certificate is its only credential.
-fn check_certificates(r: &mut Reader, listeners: &[Scoped<'_>], extensions: &Extensions) {
+fn check_certificates(r: &mut Reader, listeners: &[Scoped<'_>]) {
     let mut by_ca = BTreeMap::<_, Vec<&Scoped<'_>>>::new();
     for one in listeners.iter().filter(|it| it.listener.sources.is_empty() || it.listener.allow_anonymous) {
         if let Some(tls) = one.listener.tls.as_ref().filter(|tls| tls.require_client_certificate) {
@@ -152,7 +152,7 @@ fn check_certificates(r: &mut Reader, listeners: &[Scoped<'_>], extensions: &Ext
         }
     }
     let is_bound = |it: &Scoped<'_>| {
-        let names = extensions.common_name_use(it.listener).unwrap_or_default();
+        let names = it.listener.common_name();
         let is_in_certificate = |source: &&AttributeSource| match source {
             AttributeSource::Certificate(_) | AttributeSource::CertificateSubject | AttributeSource::Claim(_) => true,
             AttributeSource::Username => names.is_username || !it.listener.sources.is_empty(),

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Authenticator;
 use super::client_attributes::attribute_name;
-use super::extensions::Extensions;
 use super::mountpoint::{MOUNTPOINT_HINT, Mountpoint, Variable};
 use super::notation::{NAME_HINT, is_safe_dir_name};
 use super::reader::Reader;
 use super::sections::BILLION;
+use super::{Authenticator, Listeners};
 
 pub const MAX_LIMIT_SECTIONS: usize = 10_000;
 /// Of a listener with a tenant.
@@ -21,7 +20,6 @@ pub(super) const ALLOW_OVERLAP: &str = "tenants.allow_overlapping_mountpoints";
 
 /// `[tenants]`
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Tenants {
     /// Whether each tenant has its own client ids. The default is whether a listener has a tenant.
     pub separate_client_ids: bool,
@@ -68,7 +66,6 @@ impl Tenants {
 
 /// The limits of one tenant in the whole cluster; 0 is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TenantLimits {
     pub max_connections: u64,
     /// Published messages per second.
@@ -78,7 +75,6 @@ pub struct TenantLimits {
 
 /// How a listener separates its clients from others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListenerScope {
     pub tenant: TenantSource,
     pub mountpoint: Option<Mountpoint>,
@@ -87,7 +83,6 @@ pub struct ListenerScope {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TenantSource {
     #[default]
     None,
@@ -102,7 +97,8 @@ impl TenantSource {
         if let Self::Attribute(name) = self { Some(name) } else { None }
     }
 
-    pub(super) fn fixed(&self) -> Option<&Arc<str>> {
+    #[must_use]
+    pub const fn fixed(&self) -> Option<&Arc<str>> {
         if let Self::Fixed(name) = self { Some(name) } else { None }
     }
 }
@@ -120,7 +116,6 @@ impl ListenerScope {
 
     /// What a filter asks of the own topics of this listener's clients. `None` if it matches none of them. `is_tenant`
     /// tells whether a name can stand for `${tenant}`.
-    #[doc(hidden)]
     #[must_use]
     pub fn own_filter<'f>(&self, filter: &'f str, is_tenant: impl Fn(&str) -> bool) -> Option<&'f str> {
         let Some(mountpoint) = self.tenant_mountpoint() else { return Some(filter) };
@@ -188,7 +183,6 @@ impl TenantRoots {
     }
 
     /// Whether the listeners can have clients of two tenants.
-    #[doc(hidden)]
     #[must_use]
     pub const fn has_neighbours(&self) -> bool {
         self.has_neighbours
@@ -202,19 +196,28 @@ impl TenantRoots {
     }
 }
 
-impl Extensions {
-    /// Whether the tenant has listeners here, and each of them has a mountpoint.
-    #[doc(hidden)]
+impl Listeners {
+    pub fn scopes(&self) -> impl Iterator<Item = &ListenerScope> {
+        self.0.values().map(|listener| &listener.scope)
+    }
+
+    /// The topics that belong to tenants.
     #[must_use]
-    pub fn mounts_all_clients_of(&self, tenant: &str) -> bool {
-        let mut listeners = self.listeners.values().filter(|scope| scope.serves(tenant)).peekable();
+    pub fn tenant_roots(&self) -> TenantRoots {
+        TenantRoots::new(self.scopes())
+    }
+
+    /// Whether the tenant has listeners here, and each of them has a mountpoint.
+    #[must_use]
+    pub fn mount_all_clients_of(&self, tenant: &str) -> bool {
+        let mut listeners = self.scopes().filter(|scope| scope.serves(tenant)).peekable();
         listeners.peek().is_some() && listeners.all(|scope| scope.mountpoint.is_some())
     }
 
     /// The listeners that have a tenant, by id, as in `tcp:default`.
-    pub fn tenant_listeners(&self) -> impl Iterator<Item = (String, &ListenerScope)> {
-        let of_tenants = self.listeners.iter().filter(|(_, scope)| scope.tenant != TenantSource::None);
-        of_tenants.map(|((kind, name), scope)| (format!("{}:{name}", kind.name()), scope))
+    pub fn with_tenants(&self) -> impl Iterator<Item = (String, &ListenerScope)> {
+        let of_tenants = self.0.values().filter(|listener| listener.scope.tenant != TenantSource::None);
+        of_tenants.map(|listener| (format!("{}:{}", listener.kind.name(), listener.name), &listener.scope))
     }
 }
 

@@ -11,7 +11,6 @@ use super::{Bind, Config, Discovery, DnsRecord, Endpoint, FileText, Kind, Machin
 mod bridges;
 mod reference;
 mod refusals;
-mod renamed;
 mod running;
 mod secrets;
 mod tenants;

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::stored::StoredSection;
 use super::{
-    AuthLogin, Authenticator, Authz, Bridge, ClientQueue, Discovery, Http, Jwt, Listeners, Otel, OwnTls, Problem,
+    AuthLogin, Authenticator, Authz, Bridge, ClientAttribute, ClientQueue, Discovery, History, Http, Jwt, JwtClaims,
+    Listeners, Otel, OwnTls, Problem, Tenants,
 };
 
 #[derive(Clone, Debug, PartialEq)]
@@ -22,6 +24,11 @@ pub struct Config {
     pub bridges: Vec<Bridge>,
     /// Every rule is known to compile against `bridges`.
     pub rules: Vec<rules::Definition>,
+    pub client_attributes: Vec<ClientAttribute>,
+    pub tenants: Tenants,
+    pub histories: Vec<History>,
+    pub sparkplug: Sparkplug,
+    pub(crate) stored: StoredSection,
     pub sys: Sys,
     pub cluster: Cluster,
     pub admin: Admin,
@@ -61,6 +68,8 @@ pub struct Node {
     pub drain_on_stop: Duration,
     /// Whether a change of the configuration file has the effect of SIGHUP.
     pub reload_on_change: bool,
+    /// The memory for the recent connects and disconnects of clients.
+    pub connection_log_bytes: usize,
 }
 
 /// `[health]`
@@ -79,6 +88,10 @@ pub struct Auth {
     /// The authenticators, in order; empty means all configured ones.
     pub sources: Vec<Authenticator>,
     pub jwt: Option<Jwt>,
+    /// Apart from `jwt`, because a change of that loads the keys anew.
+    pub jwt_claims: JwtClaims,
+    /// How often the keys of tokens are read again.
+    pub jwt_refresh_interval: Duration,
     pub http: Option<AuthLogin>,
     pub postgres: Option<AuthLogin>,
     pub mysql: Option<AuthLogin>,
@@ -97,6 +110,14 @@ pub struct Auth {
     /// Whether wrong passwords throttle their client. Always on with the built-in user database.
     pub throttle_failures: bool,
     pub flapping_detect: FlappingDetect,
+    /// Whether a client may have another id than the `clientid_override` of its login.
+    pub ignores_clientid_override: bool,
+    /// Whether a certificate identifies its user, whatever user name its client sends.
+    pub certificate_ignores_username: bool,
+    /// Whether tokens and the answers of HTTP backends count only in the forms that EMQX accepts.
+    pub strict: bool,
+    /// Whether a hexadecimal hash from a database must be in lower case.
+    pub lower_case_hashes: bool,
 }
 
 /// `auth.flapping_detect`: a client id that connects more often than `max_count` in `window_time` is banned for
@@ -201,7 +222,7 @@ pub struct Persistence {
     /// The time between the starts of two group commits on a busy store, unless a change is urgent.
     pub commit_delay: Duration,
     /// The number of other nodes that hold a replica of each stored session.
-    pub copies: u32,
+    pub replicas: u32,
     /// The byte limit for changes that wait for the store.
     pub pending_bytes: usize,
     pub disk: Disk,
@@ -224,6 +245,8 @@ pub struct Persistence {
     pub max_retained: usize,
     /// Per node.
     pub max_retained_bytes: usize,
+    /// In bytes; 0 is no limit.
+    pub max_retained_payload: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -353,6 +376,15 @@ pub struct AutoSubscribe {
 pub struct Sys {
     /// The interval at which the `$SYS` tree is published; zero is off.
     pub interval: Duration,
+    /// Whether `connected` and `disconnected` are published below `$SYS`, as in EMQX.
+    pub client_events: bool,
+}
+
+/// `[sparkplug]`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sparkplug {
+    /// Whether births are retained as certificates.
+    pub aware: bool,
 }
 
 /// `[cluster]`
@@ -371,8 +403,6 @@ pub struct Cluster {
     pub secret: Option<Secret>,
     /// Additional secrets that are accepted during a rotation.
     pub accept_secrets: Vec<Secret>,
-    /// The newest version of the peer protocol that this node may use.
-    pub protocol: u32,
     /// How long a SUBACK waits for peers at most.
     pub subscribe_timeout: Duration,
     /// How long a CONNECT waits at most for the registrar of its client id.
@@ -396,9 +426,9 @@ pub struct Cluster {
     /// How long messages for a busy link may wait, to share a frame.
     pub link_delay: Duration,
     /// The byte limit of the queue for a peer that is down.
-    pub away_queue: usize,
+    pub offline_queue: usize,
     /// How long messages stay in `away_queue`.
-    pub away_time: Duration,
+    pub offline_time: Duration,
     /// The byte limit for wills held for clients of other nodes.
     pub max_wills_bytes: usize,
 }

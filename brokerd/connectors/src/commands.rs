@@ -83,7 +83,6 @@ impl Bridges {
     ///
     /// # Errors
     /// Why the bridge would not work.
-    #[doc(hidden)]
     pub async fn probe(&self, bridge: &Bridge) -> Result<(), String> {
         let limits = *self.shared.limits.lock();
         let trying = async {

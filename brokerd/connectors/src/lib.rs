@@ -3,7 +3,6 @@
 //! thread, and no worker waits for it.
 
 mod commands;
-mod deprecated;
 mod driver;
 mod echo;
 mod link;
@@ -88,8 +87,7 @@ pub struct Bridges {
 }
 
 enum ConfiguredBridges {
-    /// With the configuration of [`Bridges::new`], because [`Bridges::start`] takes none.
-    Pending(Box<Config>),
+    Pending,
     Active(Vec<Bridge>),
     Stopped,
 }
@@ -109,7 +107,7 @@ impl Bridges {
         let shared =
             Arc::new(Shared { node: config.node.name.clone(), workers, retained, time, listener, is_here, limits });
         let event_bridge = Bridge::of_events(config.mqtt.presence);
-        let configured = ConfiguredBridges::Pending(Box::new(config.clone())).into();
+        let configured = ConfiguredBridges::Pending.into();
         Arc::new(Self { shared, thread: OnceLock::new(), running: Mutex::default(), configured, event_bridge })
     }
 
@@ -252,7 +250,6 @@ impl Bridges {
     }
 
     /// Refreshes the number of queued messages in each bridge's session.
-    #[doc(hidden)]
     pub async fn count_waiting(&self) {
         let (workers, late) = (&self.shared.workers, tokio::time::Instant::now() + MESSAGE_AGE_TIMEOUT);
         for running in self.all().into_iter().filter(|running| running.status.state().phase != Phase::Elsewhere) {

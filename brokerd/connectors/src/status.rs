@@ -36,7 +36,6 @@ pub enum Phase {
 }
 
 /// Why a bridge is down until its first attempt has ended.
-#[doc(hidden)]
 pub const STARTING: &str = "it has not connected yet";
 
 /// A row of `brokerctl bridges list`.

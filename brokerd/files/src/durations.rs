@@ -7,7 +7,6 @@ const UNITS: [(&str, u64); 6] =
     [("w", 604_800_000), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 /// The milliseconds of whole numbers with ever smaller units, such as `90s` or `1h30m`. Too many are `u64::MAX`.
-#[doc(hidden)]
 #[must_use]
 pub fn millis(text: &str) -> Option<u64> {
     let (mut rest, mut units, mut sum) = (text.trim(), UNITS.iter(), None);

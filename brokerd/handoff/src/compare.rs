@@ -61,7 +61,7 @@ impl Handoff {
         self.unless_stopping(Some(DuplicateCheck { sessions, ..DuplicateCheck::default() }))
     }
 
-    /// Removes most sessions that no other member has. Removes none if a member has an earlier version.
+    /// Removes most sessions that no other member has. Removes none if a member does not answer.
     async fn exclude_unique(self: &Arc<Self>, view: &View, candidates: &mut Vec<Candidate>) -> Option<()> {
         let request = wire::encode_protobuf(wire::CLIENTS, &view.round);
         let answers = self.request_members(view, |name| name != self.name(), request).await?;

@@ -47,8 +47,7 @@ pub(super) fn next_view(view: &View, survey: &PollResult<'_>) -> Option<View> {
 pub(super) fn imports_before_flush(view: &View, survey: &PollResult<'_>) -> bool {
     let failed = view.simple_failover_store();
     let commits = failed.and_then(|store| replica_commits(store, survey.by_name(store.importer.as_ref()?)?));
-    commits.is_some()
-        && view.members.iter().all(|member| survey.status_of(member).is_some_and(|status| status.can_seal))
+    commits.is_some() && view.members.iter().all(|member| survey.status_of(member).is_some())
 }
 
 /// The view after the last step of a round.

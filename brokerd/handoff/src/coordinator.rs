@@ -74,8 +74,7 @@ impl Handoff {
             (Role::Member, Some(view)) => view,
             _ => return true,
         };
-        if self.wants_switch_to_raft(state, view)
-            || state.raft_report().is_some_and(|report| report.has_other_voters(view))
+        if state.raft_report().is_some_and(|report| report.has_other_voters(view))
         {
             return true;
         }
@@ -145,7 +144,7 @@ impl Handoff {
         let first =
             controller::next_view(&empty, &PollResult { statuses: &statuses, awaits_links: false, stalled: None })
                 .filter(|_| may_found);
-        let first = first.map(|first| ViewDecision::first(first, statuses.iter().all(|status| status.allows_raft)));
+        let first = first.map(ViewDecision::first);
         first.map(|first| self.update(|state| self.install_view(state, first))).is_some()
     }
 
@@ -157,11 +156,10 @@ impl Handoff {
         progress: &mut RoundProgress,
     ) -> bool {
         if progress.step.0 != view.round || progress.step.1 == Step::None {
-            // A member of an earlier version could not read the steps before `Flush`.
             progress.step = (view.round, if view.simple_failover_store().is_some() { Step::None } else { Step::Flush });
         }
         let mut statuses = self.poll(Some(view), contacts, progress.step.1).await;
-        let has_majority = self.has_majority(view, &statuses) && !self.may_have_mixed_logs(view, &statuses);
+        let has_majority = Quorum::new(view, &statuses).is_present() && !self.may_have_mixed_logs(view, &statuses);
         if (!has_majority || pair_is_incomplete(view, &statuses))
             && let Some(own) = statuses.iter_mut().find(|status| status.name == self.name())
         {
@@ -174,7 +172,7 @@ impl Handoff {
             return self.force_view(view, contacts, &survey);
         }
         survey.stalled = self.find_stalled(view, &statuses, &mut progress.watchdog);
-        if let Some(next) = controller::next_view(view, &survey).or_else(|| self.renumbered_view(view, &statuses)) {
+        if let Some(next) = controller::next_view(view, &survey).or_else(|| Self::renumbered_view(view, &statuses)) {
             // The partner may have continued alone.
             return !pair_is_incomplete(view, &statuses)
                 && self.propose(view, contacts, &statuses, next, progress).await;
@@ -214,12 +212,6 @@ impl Handoff {
         Some(member)
     }
 
-    fn has_majority(&self, view: &View, statuses: &[Status]) -> bool {
-        if self.state.lock().saved.raft.is_some() {
-            return Quorum::new(view, statuses).is_present();
-        }
-        view.is_majority(|voter| statuses.iter().any(|status| status.directory == voter.directory))
-    }
 
     /// A node that starts from a snapshot can get its view from one line, and its Raft log from another. Its vote then never
     /// helps to choose a view.
@@ -233,11 +225,11 @@ impl Handoff {
         state.service == Service::Refusing && state.since.elapsed() >= self.parts.timeouts.stall()
     }
 
-    /// The same view with the next number, for the switch to Raft, or to undo an interrupted change of Raft's voters.
-    fn renumbered_view(&self, view: &View, statuses: &[Status]) -> Option<View> {
+    /// The same view with the next number, to undo an interrupted change of Raft's voters.
+    fn renumbered_view(view: &View, statuses: &[Status]) -> Option<View> {
         let is_needed = view.is_settled()
             && view.members.iter().all(|member| status_of(statuses, member).is_some())
-            && (self.check_switch_to_raft(view, statuses) || Quorum::new(view, statuses).has_other_voters());
+            && Quorum::new(view, statuses).has_other_voters();
         is_needed.then(|| View { number: view.number + 1, ..view.clone() })
     }
 
@@ -258,9 +250,7 @@ impl Handoff {
         let is_known = |name: &String| survey.statuses.iter().any(|it| it.name == *name || it.removed.contains(name));
         // Raft's voters change before the view does. A silent new one may be part of a majority.
         let misses_new_voter = !Quorum::new(view, survey.statuses).new_voters().all(is_known);
-        let uses_raft = state.saved.raft.is_some();
-        // The poll may be older than the group of this node.
-        if misses_new_voter || survey.statuses.iter().any(|status| status.raft.is_some() != uses_raft) {
+        if misses_new_voter {
             return false;
         }
         let is_pair = view.is_pair() && matches!(state.role, Role::Member);
@@ -279,7 +269,7 @@ impl Handoff {
         drop(state);
         let Some(next) = next.flatten().filter(|_| self.has_view(Some(view))) else { return false };
         tracing::warn!("most voters are gone for good, or one of two nodes: going on with a forced view");
-        self.update(|state| self.install_view(state, ViewDecision::first(next, uses_raft)));
+        self.update(|state| self.install_view(state, ViewDecision::first(next)));
         true
     }
 
@@ -294,11 +284,7 @@ impl Handoff {
     ) -> bool {
         progress.attempt += 1;
         let Some(own) = self.state.lock().saved.decision().filter(|own| own.view == *view) else { return false };
-        let chosen = match own.group {
-            Some(group) => self.submit(group, &Quorum::new(view, statuses), next).await,
-            None => self.paxos_propose(view, statuses, next, &mut progress.attempt).await,
-        };
-        let Some(chosen) = chosen else { return false };
+        let Some(chosen) = self.submit(own.group, &Quorum::new(view, statuses), next).await else { return false };
         // Notify the peers first, because this node may drop its links when it learns that it is no longer a member.
         let peers = self.participant_names(contacts).into_iter().filter(|name| name != self.name()).collect();
         let is_member = self.own_member(&chosen.view).is_some();

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Audience, Replayed};
 use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
 use brokerd_base::time::Reading;
-use counters::internal::Counter;
 use store::{Groups, Missed, Note, Op, StoreError};
 use tokio::task::JoinSet;
 
@@ -98,51 +98,50 @@ impl InDoubt {
     }
 }
 
-/// Stores the messages that other members have not stored, because these members may be stopping too.
-/// The next load of this store replays them, unless these processes are still members.
-///
-/// # Errors
-/// The store is full or has failed.
-pub async fn persist_unstored(handoff: &Handoff, messages: Vec<(Arc<str>, u64, Outbound)>) -> Result<(), StoreError> {
-    let (store, clock) = (&handoff.parts.store, handoff.parts.time.read());
-    let convert =
-        |(name, generation, message)| InDoubt::unacknowledged((format!("{name} {generation}").into(), message));
-    let mut messages: Vec<InDoubt> = messages.into_iter().map(convert).collect();
-    if handoff.parts.host.is_stopping() {
-        // This round may never settle.
-        let is_only_here = |one: &&mut InDoubt| {
-            !one.is_stored && one.receiver.is_some() && mqtt::internal::is_unrepeatable(&one.replayed.message)
-        };
-        for one in handoff.state.lock().round.in_doubt.iter_mut().filter(is_only_here) {
-            one.is_stored = true;
-            messages.push(one.clone());
-        }
-    }
-    // The store never refuses a note, and so could run out of its working space.
-    let mut space = Some(store.space_for_due_messages());
-    // No page waits for an earlier one, because the replica may be silent.
-    let mut writes = JoinSet::new();
-    for page in messages.chunks(NOTES_PER_WRITE) {
-        let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
-        space = space.and_then(|space| space.checked_sub(bytes as u64));
-        if space.is_none() {
-            break;
-        }
-        // The replay also reaches the sessions of this store, whose queues may have the messages.
-        let expects_repeats = Op::PutNote(Box::new(store::internal::OVERFLOW_NOTE));
-        let ops = page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect();
-        let store = store.clone();
-        writes.spawn(async move { store.write(ops).await });
-    }
-    let mut errors = writes.join_all().await.into_iter().filter_map(Result::err);
-    match errors.find(|error| !error.only_lacks_replica()) {
-        Some(error) => Err(error),
-        None if space.is_none() => Err(StoreError::Full),
-        None => Ok(()),
-    }
-}
-
 impl Handoff {
+    /// Stores the messages that other members have not stored, because these members may be stopping too.
+    /// The next load of this store replays them, unless these processes are still members.
+    ///
+    /// # Errors
+    /// The store is full or has failed.
+    pub async fn persist_unstored(&self, messages: Vec<(Arc<str>, u64, Outbound)>) -> Result<(), StoreError> {
+        let (store, clock) = (&self.parts.store, self.parts.time.read());
+        let convert =
+            |(name, generation, message)| InDoubt::unacknowledged((format!("{name} {generation}").into(), message));
+        let mut messages: Vec<InDoubt> = messages.into_iter().map(convert).collect();
+        if self.parts.host.is_stopping() {
+            // This round may never settle.
+            let is_only_here =
+                |one: &&mut InDoubt| !one.is_stored && one.receiver.is_some() && one.replayed.message.is_unrepeatable();
+            for one in self.state.lock().round.in_doubt.iter_mut().filter(is_only_here) {
+                one.is_stored = true;
+                messages.push(one.clone());
+            }
+        }
+        // The store never refuses a note, and so could run out of its working space.
+        let mut space = Some(store.space_for_due_messages());
+        // No page waits for an earlier one, because the replica may be silent.
+        let mut writes = JoinSet::new();
+        for page in messages.chunks(NOTES_PER_WRITE) {
+            let bytes: usize = page.iter().map(|one| one.replayed.message.heap_size()).sum();
+            space = space.and_then(|space| space.checked_sub(bytes as u64));
+            if space.is_none() {
+                break;
+            }
+            // The replay also reaches the sessions of this store, whose queues may have the messages.
+            let expects_repeats = Op::PutNote(Box::new(store::OVERFLOW_NOTE));
+            let ops = page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect();
+            let store = store.clone();
+            writes.spawn(async move { store.write(ops).await });
+        }
+        let mut errors = writes.join_all().await.into_iter().filter_map(Result::err);
+        match errors.find(|error| !error.only_lacks_replica()) {
+            Some(error) => Err(error),
+            None if space.is_none() => Err(StoreError::Full),
+            None => Ok(()),
+        }
+    }
+
     /// The message in a note of a store that this node has loaded, if the note has one.
     pub(super) fn in_doubt_from_note(&self, note: Note, is_of_own_store: bool) -> Option<InDoubt> {
         let replayed = |message, expires_at: Option<u64>, publisher, retained_at, audience| {

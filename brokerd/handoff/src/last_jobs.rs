@@ -20,37 +20,39 @@ const fn is_for_peer(note: &Note) -> bool {
     matches!(note, Note::Missed(missed) if missed.node.is_some())
 }
 
-/// Waits briefly until the replica has the last jobs, or records that it has not. Call this after the workers have ended.
-/// `has_placeholder` says that they have stored jobs outside of the outbox, or wills in it.
-pub async fn replicate_last_jobs(handoff: &Arc<Handoff>, has_placeholder: bool) {
-    {
-        let state = handoff.state.lock();
-        if state.is_replica_behind || matches!(state.role, Role::Leaving(_)) {
+impl Handoff {
+    /// Waits briefly until the replica has the last jobs, or records that it has not. Call this after the workers have ended.
+    /// `has_placeholder` says that they have stored jobs outside of the outbox, or wills in it.
+    pub async fn replicate_last_jobs(self: &Arc<Self>, has_placeholder: bool) {
+        {
+            let state = self.state.lock();
+            if state.is_replica_behind || matches!(state.role, Role::Leaving(_)) {
+                return;
+            }
+        }
+        self.note_acknowledged().await;
+        if !has_placeholder && !may_have_last_notes(self).await {
             return;
         }
-    }
-    handoff.note_acknowledged().await;
-    if !has_placeholder && !may_have_last_notes(handoff).await {
-        return;
-    }
-    let written = timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.parts.store.write(Vec::new())).await;
-    {
-        let mut state = handoff.state.lock();
-        if matches!(written, Ok(Ok(()))) && is_write_a_proof(state.role, state.is_replica_suspended) {
-            return;
+        let written = timeout(timeouts::LAST_JOBS_TIMEOUT, self.parts.store.write(Vec::new())).await;
+        {
+            let mut state = self.state.lock();
+            if matches!(written, Ok(Ok(()))) && is_write_a_proof(state.role, state.is_replica_suspended) {
+                return;
+            }
+            state.is_replica_behind = true;
+            state.saved.has_unreplicated_jobs = true;
         }
-        state.is_replica_behind = true;
-        state.saved.has_unreplicated_jobs = true;
-    }
-    // A hanging disk must not hold up the stop.
-    if timeout(timeouts::LAST_JOBS_TIMEOUT, handoff.save()).await == Ok(true) {
-        tracing::warn!(
-            "the replica may lack messages of shared groups, or wills: start this node again, and keep its data"
-        );
-    } else {
-        tracing::error!(
-            "the replica may lack messages of shared groups or wills, and the disk has not recorded that: check it"
-        );
+        // A hanging disk must not hold up the stop.
+        if timeout(timeouts::LAST_JOBS_TIMEOUT, self.save()).await == Ok(true) {
+            tracing::warn!(
+                "the replica may lack messages of shared groups, or wills: start this node again, and keep its data"
+            );
+        } else {
+            tracing::error!(
+                "the replica may lack messages of shared groups or wills, and the disk has not recorded that: check it"
+            );
+        }
     }
 }
 
@@ -69,7 +71,7 @@ const fn is_write_a_proof(role: Role, is_replica_suspended: bool) -> bool {
 
 /// Takes the last messages off a list of items to delete.
 pub(super) fn exclude_from(outdated: &mut StoreContents) {
-    let is_will = |note: &Note| matches!(note, Note::Outbox(row) if mqtt::internal::is_unrepeatable(&row.message));
+    let is_will = |note: &Note| matches!(note, Note::Outbox(row) if row.message.is_unrepeatable());
     outdated.notes.retain(|note| !is_job(note) && !is_for_peer(note) && !is_will(note));
     for page in &mut outdated.sessions {
         page.retain(|head| !head.record.as_ref().is_some_and(SessionRecord::is_placeholder));

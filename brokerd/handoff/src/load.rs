@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use platform::hash::HashSet;
-use store::internal::{OVERFLOW_NOTE, index_queues};
-use store::{Delayed, Label, Note, Op, Receipts, ReplicaStore, SessionHead, StoreError};
+use store::{Delayed, Label, Note, OVERFLOW_NOTE, Op, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
 
 use super::import::complete_session_filter;
@@ -138,7 +137,7 @@ impl Handoff {
             state.is_loaded = true;
             if state.saved.view.is_none() && state.role == Role::Joining {
                 tracing::warn!(
-                    "another node has no replicas or an earlier version: this node works without replicas too"
+                    "another node has no replicas: this node works without replicas too"
                 );
                 state.role = Role::Unreplicated;
             }
@@ -274,7 +273,7 @@ impl Handoff {
     async fn hand_to_workers(&self, store: u64, is_own: bool, contents: StoreContents) {
         let StoreContents { sessions, delayed, notes } = contents;
         if notes.contains(&OVERFLOW_NOTE) {
-            index_queues(&self.parts.store, sessions.iter().flatten().collect()).await;
+            self.parts.store.index_queues(sessions.iter().flatten().collect()).await;
         }
         let receipts = Arc::new(Receipts::of(&notes));
         pipelined(sessions.into_iter().filter(|page| !page.is_empty()), |page| async {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brokerd_base::LogLimit;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
-use counters::internal::Counter;
 use parking_lot::Mutex;
 use platform::watch;
 use store::{Label, NoteKey, Outgoing, Receipts};
@@ -96,8 +96,6 @@ pub(super) struct State {
     /// The nodes that have answered the last request with a view that has diverged from this node's.
     pub(super) diverged: Vec<DivergedNode>,
     pub(super) is_nudged: bool,
-    /// The cluster and the number of the last view in which a node did not allow the switch to Raft.
-    pub(super) switch_refused: Option<(u64, u64)>,
     /// When a peer last had another view with the same number.
     pub(super) conflict_at: Option<Instant>,
     /// The peers with links, and when the last of these opened.
@@ -257,7 +255,7 @@ impl Handoff {
 
     pub(super) fn add_to_metric(&self, metric: Counter, count: u64) {
         let _one_thread = self.state.lock();
-        self.parts.counters.count_many(metric, count);
+        self.parts.counters.add(metric, count);
     }
 
     /// Changes the state, updates the service, and wakes the waiting tasks.
@@ -325,13 +323,9 @@ impl Handoff {
         let view = &decision.view;
         let gives_way = {
             let mut state = self.state.lock();
-            let uses_raft = (state.saved.raft.is_some(), decision.group.is_some());
             match &state.saved.view {
                 _ if !decision.is_valid() || state.role == Role::Gone => return,
                 None => false,
-                // A node without Raft passes a view on without its group.
-                Some(own) if own.cluster == view.cluster && uses_raft == (true, false) => return,
-                Some(own) if own == view && uses_raft == (false, true) => false,
                 Some(own) if own == view => return,
                 Some(own)
                     if (own.cluster, own.number) == (view.cluster, view.number)
@@ -394,9 +388,6 @@ impl Handoff {
     }
 
     pub(super) fn install_view(&self, state: &mut State, ViewDecision { view, group }: ViewDecision) {
-        if group.is_some() && state.saved.raft.is_none() {
-            tracing::info!(view = view.number, "the cluster agrees on its views with Raft");
-        }
         let before = state.saved.view.take();
         let is_member = self.own_member(&view).is_some();
         if let Some(store) = self.own_store(&view).filter(|_| view.is_settled()) {
@@ -497,7 +488,7 @@ impl Handoff {
             directory: state.saved.directory,
             origin: self.parts.origin,
             zone: self.parts.zone.clone(),
-            allows_raft: self.parts.network.allows_raft(),
+            legacy: <_>::default(),
             raft: state.raft_report(),
             linked: linked_peers(&contacts),
             down: self.down_members(&state, &view, &contacts).iter().map(|member| member.name.clone()).collect(),
@@ -509,12 +500,11 @@ impl Handoff {
             replica,
             needs_view,
             step: state.round.done,
-            progress: Some(self.progress.report()),
+            progress: self.progress.report(),
             delayed_joiners: state.join_backoff.delayed(Instant::now()),
-            can_seal: true,
             is_clearing: state.needs_check || super::rejoin::must_clear_store(&state, &contacts),
             intent: state.intent,
-            awaits_joint_stop: Some(state.awaits_joint_stop),
+            awaits_joint_stop: state.awaits_joint_stop,
             is_replica_behind: state.is_replica_behind,
             departure: match state.role {
                 Role::Leaving(departure) => Some(departure),

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use store::internal::{SetAsideReason, set_aside};
-use store::{ChunkAck, ReplicaStore, StoreError};
+use store::{ChunkAck, ReplicaStore, SetAsideReason, StoreError, set_aside};
 use tokio::time::timeout;
 
 use super::node::Handoff;

@@ -34,7 +34,6 @@ pub trait Host: Send + Sync {
     fn load_sessions(&self, heads: Vec<SessionHead>, receipts: Arc<Receipts>) -> Boxed<'_, ()>;
     fn load_delayed(&self, delayed: Vec<Delayed>) -> Boxed<'_, ()>;
     fn await_routes(&self) -> Boxed<'_, bool>;
-    #[doc(hidden)]
     fn renew_bridge_epochs(&self) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -55,10 +54,6 @@ pub trait Host: Send + Sync {
 /// The links and the registrars. The methods of the same names in `Cluster` and `Claims` have the details.
 pub trait Network: Send + Sync {
     fn generation(&self) -> u64;
-    /// False if `cluster.protocol` prevents the switch to Raft.
-    fn allows_raft(&self) -> bool {
-        true
-    }
     fn contacts(&self) -> Vec<Contact>;
     /// Changes whenever the contacts may have changed.
     fn changes(&self) -> watch::Receiver<u64>;
@@ -77,7 +72,6 @@ pub trait Network: Send + Sync {
     fn set_importing(&self, _is_importing: bool) {}
     fn take_in_doubt(&self) -> Vec<(Arc<str>, Outbound)>;
     /// Keeps messages until a member confirms that it has none only in memory. If it fails first, they are in doubt.
-    #[doc(hidden)]
     fn keep_until_stored(&self, _member: &str, _messages: Vec<Outbound>) {}
     fn flush_members(&self) -> Boxed<'_, ()>;
     fn flush_members_reporting<'a>(&'a self, _report: &'a (dyn Fn(Vec<String>) + Sync)) -> Boxed<'a, ()> {

@@ -106,7 +106,7 @@ pub(super) fn must_merge(own: Acknowledged, written: u64, statuses: &[Status]) -
         // One node from a snapshot can force a view. That must not take the stores of the others out of service.
         Some(import) if import.is_forced && must_set_aside(own, written, statuses) => true,
         Some(import) => own.commits.is_some_and(|acknowledged| import.commits < acknowledged),
-        // The views are the proof if the importer has left, or has an earlier version.
+        // The views are the proof if the importer has left.
         None => own.commits.is_none(),
     }
 }

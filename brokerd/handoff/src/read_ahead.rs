@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
-use counters::internal::Counter;
 use mqtt::session::Granted;
 use store::{Page, ReplicaStore, SessionHead, Sid, StoreError};
 use tokio::sync::mpsc;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use store::{ChunkAck, ReplicaStore, Replicas, RowChunk, StoreError};
 
 use super::node::{Handoff, HeldReplica, State};
@@ -27,7 +27,6 @@ fn is_owner(state: &State, store: u64, generation: u64) -> bool {
 }
 
 /// The replicas that the last process has left.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Opened {
     pub(super) held: BTreeMap<u64, HeldReplica>,
@@ -54,15 +53,6 @@ impl Opened {
         };
         brokerd_base::blocking(open).await.unwrap_or_default()
     }
-}
-
-/// Ends the replicas on this node, and empties their logs. May block.
-///
-/// # Errors
-/// The disk is full, or has failed.
-pub fn close_replicas(handoff: &Handoff) -> Result<(), StoreError> {
-    let replicas: Vec<_> = handoff.state.lock().replicas.values().map(|held| held.data.clone()).collect();
-    replicas.iter().try_for_each(|replica| replica.seal().and_then(|_| replica.empty_log()))
 }
 
 impl Handoff {

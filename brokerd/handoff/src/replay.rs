@@ -16,7 +16,7 @@ use super::wire::{self, Message, Replay};
 /// The limits of a request. A larger message gets its own request.
 const PAGE_MESSAGES: usize = 1024;
 const PAGE_BYTES: usize = 256 << 10;
-/// A larger request may never reach a member with an earlier version or a slow link. Its repeats would stall the round.
+/// A larger request may never reach a member with a slow link. Its repeats would stall the round.
 const MAX_REPEATED_BYTES: usize = (8 << 20) - (64 << 10);
 
 const AUDIENCES: [Audience; 4] = [Audience::Nobody, Audience::Recovered, Audience::Everybody, Audience::Newcomers];

@@ -81,7 +81,7 @@ impl Handoff {
         ask: Command,
         enough: impl Fn(&[ControlResponse]) -> bool,
     ) -> Vec<ControlResponse> {
-        let control = ControlRequest { view: decision.cloned(), knows_raft: true, is_serving: self.is_serving(), ask };
+        let control = ControlRequest { view: decision.cloned(), legacy: <_>::default(), is_serving: self.is_serving(), ask };
         let (request, view) = (encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
@@ -96,7 +96,7 @@ impl Handoff {
         while !enough(&answers)
             && let Some(answer) = asked.join_next().await
         {
-            match answer.ok().flatten().filter(|(_, answer)| answer.knows_raft || self.accepts_older_nodes()) {
+            match answer.ok().flatten() {
                 Some((node, ControlResponse { view: Some(theirs), is_serving, .. })) => {
                     if view.is_some_and(|own| own.has_diverged_from(&theirs.view)) {
                         diverged.push(DivergedNode { name: node, is_serving });
@@ -114,31 +114,28 @@ impl Handoff {
     /// Like [`Self::has_view`], and with the same group.
     fn has_decision(&self, decision: Option<&ViewDecision>) -> bool {
         self.has_view(decision.map(|it| &it.view))
-            && self.state.lock().saved.group() == decision.and_then(|it| it.group.as_ref())
+            && self.state.lock().saved.group() == decision.map(|it| &it.group)
     }
 
     async fn on_control(
         self: &Arc<Self>,
-        ControlRequest { view, knows_raft, is_serving, ask }: ControlRequest,
+        ControlRequest { view, is_serving, ask, .. }: ControlRequest,
     ) -> ControlResponse {
-        let is_heard = knows_raft || self.accepts_older_nodes();
-        view.iter().filter(|_| is_heard).for_each(|view| self.learn_view(view, is_serving));
-        let mut answer = ControlResponse { knows_raft: true, ..ControlResponse::default() };
+        view.iter().for_each(|view| self.learn_view(view, is_serving));
+        let mut answer = ControlResponse::default();
         match ask {
-            _ if !is_heard || !self.has_decision(view.as_ref()) => {}
+            _ if !self.has_decision(view.as_ref()) => {}
             Command::Nudge => self.update(|state| state.is_nudged = true),
             Command::Poll(step) => {
                 self.request_and_await_step(step).await;
                 answer.status = self.status();
             }
-            Command::Prepare(ballot) => answer.vote = self.paxos_vote(ballot, None).await,
-            Command::Accept(ballot, next) => answer.vote = self.paxos_vote(ballot, Some(*next)).await,
         }
-        if is_heard && self.has_decision(view.as_ref()) {
+        if self.has_decision(view.as_ref()) {
             return answer;
         }
         let view = self.state.lock().saved.decision();
-        ControlResponse { view, knows_raft: true, is_serving: self.is_serving(), ..ControlResponse::default() }
+        ControlResponse { view, is_serving: self.is_serving(), ..ControlResponse::default() }
     }
 
     async fn request_and_await_step(&self, step: Step) {

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::Replicas;
-use store::internal::{SetAsideReason, set_aside};
+use store::{Replicas, SetAsideReason, set_aside};
 use tokio::time::{Instant, sleep};
 
 use super::node::{Handoff, HeldReplica, Role, State};
@@ -41,16 +40,18 @@ fn doubtful_replicas(state: &State) -> Option<(View, Vec<Unlisted>)> {
     (!all.is_empty()).then(|| (view.clone(), all))
 }
 
-/// The complete replicas on this node whose data no other member is known to have.
-#[must_use]
-pub fn count_last_copies(handoff: &Handoff) -> usize {
-    let state = handoff.state.lock();
-    let Some(view) = &state.saved.view else { return 0 };
-    let is_last_copy = |(id, held): &(&u64, &HeldReplica)| match view.store(held.store) {
-        Some(store) if is_needed(view, **id, held) => !view.is_owned(store) && held.data.commits().is_some(),
-        _ => doubt_about(view, **id, held).is_some(),
-    };
-    state.replicas.iter().filter(is_last_copy).count() + state.unreadable_replicas.len()
+impl Handoff {
+    /// The complete replicas on this node whose data no other member is known to have.
+    #[must_use]
+    pub fn count_last_copies(&self) -> usize {
+        let state = self.state.lock();
+        let Some(view) = &state.saved.view else { return 0 };
+        let is_last_copy = |(id, held): &(&u64, &HeldReplica)| match view.store(held.store) {
+            Some(store) if is_needed(view, **id, held) => !view.is_owned(store) && held.data.commits().is_some(),
+            _ => doubt_about(view, **id, held).is_some(),
+        };
+        state.replicas.iter().filter(is_last_copy).count() + state.unreadable_replicas.len()
+    }
 }
 
 /// Sets the replicas of a node aside that no longer takes part in views. May block.

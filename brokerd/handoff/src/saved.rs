@@ -3,7 +3,6 @@
 use brokerd_base::registry::Holder;
 use serde::{Deserialize, Serialize};
 
-use super::paxos::Acceptor;
 use super::proof::{Acknowledged, Takeover};
 use super::raft::{Group, PersistentState, ViewDecision};
 use super::view::View;
@@ -22,14 +21,12 @@ const MAX_TAKEOVERS: usize = 16;
 pub(super) struct ViewFile {
     pub(super) directory: u64,
     pub(super) view: Option<View>,
-    /// For the view after `view`, until the switch to Raft.
-    pub(super) acceptor: Acceptor<ViewDecision>,
     /// The cluster that this node has left for the one of `view`, until it is a member there.
     pub(super) merged: Option<MergedCluster>,
     /// Whether the node has stopped with jobs that its replica may lack, and has not served since. See `last_jobs`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_unreplicated_jobs: bool,
-    /// The last stores that the views in this file have given to this node. Earlier versions wrote none.
+    /// The last stores that the views in this file have given to this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) own_stores: Vec<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -49,11 +46,17 @@ pub fn nodes_with_stores(text: &str) -> Option<Vec<String>> {
 impl ViewFile {
     /// `None` if the text is damaged.
     pub(super) fn decode(text: &str) -> Option<Self> {
-        let saved: Self = serde_json::from_str(text).ok()?;
+        let mut saved: Self = serde_json::from_str(text).ok()?;
         let is_intact = match text.trim_end().rsplit_once(CHECKSUM) {
             Some((content, rest)) => rest == format!("{}}}", Holder::of(content).0),
-            None => saved.raft.is_none(), // releases without Raft wrote no checksum
+            None => saved.raft.is_none(),
         };
+        if saved.raft.is_none()
+            && let Some(decision) = store::legacy::last_decision(text)
+        {
+            let adopt = |_| View::deserialize(&decision).map(ViewDecision::adopt);
+            saved.set_decision(ViewDecision::deserialize(&decision).or_else(adopt).ok()?);
+        }
         (is_intact && saved.decision().is_none_or(|decision| decision.is_valid())).then_some(saved)
     }
 
@@ -74,14 +77,14 @@ impl ViewFile {
     }
 
     pub(super) fn decision(&self) -> Option<ViewDecision> {
-        Some(ViewDecision { view: self.view.clone()?, group: self.group().cloned() })
+        Some(ViewDecision { view: self.view.clone()?, group: self.group()?.clone() })
     }
 
     pub(super) fn set_decision(&mut self, ViewDecision { view, group }: ViewDecision) {
-        if self.group() != group.as_ref() {
-            self.raft = group.map(PersistentState::new);
+        if self.group() != Some(&group) {
+            self.raft = Some(PersistentState::new(group));
         }
-        (self.view, self.acceptor) = (Some(view), Acceptor::default());
+        self.view = Some(view);
     }
 
     /// `labelled` is the store that the directory has so far.
@@ -129,7 +132,6 @@ mod tests {
         let mut saved = ViewFile::default();
         saved.set_decision(ViewDecision::first(
             View { members, stores: vec![StoreEntry::default()], ..View::default() },
-            true,
         ));
         let text = saved.encode();
         assert_eq!(ViewFile::decode(&text).and_then(|read| read.decision()), saved.decision());

@@ -79,14 +79,13 @@ impl Handoff {
     ///
     /// # Errors
     /// The store failed.
-    #[doc(hidden)]
     pub async fn with_replicas(parts: Parts, saved: Option<String>, opened: Opened) -> Result<Arc<Self>, StartError> {
         let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
         let label = read_label(&parts.store).await?;
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
         let saved = ViewFile::decode(&written).unwrap_or_else(|| new_view_file(&parts, label));
-        // Former members that do not answer may have an earlier version, and their sessions are in no view.
+        // Former members that do not answer may have no replicas, so their sessions are in no view.
         let is_upgrade = saved.view.is_none() && label.is_none() && parts.network.misses_member();
         let (role, service) =
             if is_upgrade { (Role::Unreplicated, Service::Unreplicated) } else { (Role::Joining, Service::Paused) };
@@ -116,7 +115,6 @@ impl Handoff {
             diverged: Vec::new(),
             awaits_joint_stop: false,
             is_nudged: false,
-            switch_refused: None,
             conflict_at: None,
             links: (Vec::new(), Instant::now()),
             link_lost_at: Instant::now(),
@@ -208,7 +206,7 @@ impl Handoff {
         let deletions = self.fail_in_doubt(unacknowledged);
         if let lost @ 1.. = deletions.len() {
             tracing::warn!(lost, "dropped the messages that waited on this node for an offline store");
-            self.add_to_metric(counters::internal::Counter::DroppedPeerDown, lost as u64);
+            self.add_to_metric(brokerd_base::metrics::Counter::DroppedPeerDown, lost as u64);
             let _ = self.parts.store.write(deletions).await; // else the next load replays them
         }
         self.update(|state| {

@@ -29,25 +29,25 @@ fn stop_order(own: &str, statuses: &[Status]) -> StopOrder {
     }
 }
 
-/// The node with a complete replica of this node's store.
-#[must_use]
-pub fn replica_node(handoff: &Handoff) -> Option<String> {
-    let view = handoff.view()?;
-    let replica = handoff.own_store(&view)?.replica.as_ref()?;
-    Some(replica.node.clone())
-}
-
-/// If all members are stopping, waits until each has made its last commit. Call this after the last commit of this node,
-/// and before [`Handoff::stop`].
-pub async fn await_joint_stop(handoff: &Arc<Handoff>) {
-    let is_joint = timeout(timeouts::JOINT_STOP_TIMEOUT, handoff.await_last_commits()).await == Ok(true);
-    handoff.update(|state| state.awaits_joint_stop = is_joint);
-    if is_joint {
-        tracing::info!("all members stop together: each keeps its vote and its replica");
-    }
-}
-
 impl Handoff {
+    /// The node with a complete replica of this node's store.
+    #[must_use]
+    pub fn replica_node(&self) -> Option<String> {
+        let view = self.view()?;
+        let replica = self.own_store(&view)?.replica.as_ref()?;
+        Some(replica.node.clone())
+    }
+
+    /// If all members are stopping, waits until each has made its last commit. Call this after the last commit of this node,
+    /// and before [`Handoff::stop`].
+    pub async fn await_joint_stop(self: &Arc<Self>) {
+        let is_joint = timeout(timeouts::JOINT_STOP_TIMEOUT, self.await_last_commits()).await == Ok(true);
+        self.update(|state| state.awaits_joint_stop = is_joint);
+        if is_joint {
+            tracing::info!("all members stop together: each keeps its vote and its replica");
+        }
+    }
+
     /// Returns false as soon as the members cannot end together.
     async fn await_last_commits(self: &Arc<Self>) -> bool {
         if self.state.lock().is_replica_behind || !self.is_active_member() {
@@ -60,11 +60,11 @@ impl Handoff {
         {
             let Ok(statuses) = timeout(timeouts::LEAVE_TIMEOUT, self.poll_members(&view)).await else { return false };
             for status in statuses {
-                match status.awaits_joint_stop {
-                    _ if status.intent == StopIntent::Stays || status.departure.is_some() => return false,
-                    None => return false,
-                    Some(true) => _ = finished.insert(status.name),
-                    Some(false) => {}
+                if status.intent == StopIntent::Stays || status.departure.is_some() {
+                    return false;
+                }
+                if status.awaits_joint_stop {
+                    finished.insert(status.name);
                 }
             }
             for contact in self.parts.network.contacts() {

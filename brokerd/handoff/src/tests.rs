@@ -42,7 +42,7 @@ struct Calls {
     candidates: Vec<Candidate>,
     /// The node that answers all requests.
     peer: Option<Arc<Handoff>>,
-    is_earlier_version: bool,
+    is_silent: bool,
     /// Gets each call of `expect_routes`. `None` stands for a check of the failed node.
     routes: Option<mpsc::Sender<RouteCall>>,
     is_refusing: Arc<AtomicBool>,
@@ -106,7 +106,7 @@ impl Host for Calls {
         Box::pin(ready(self.candidates.clone()))
     }
     fn client_hashes(&self, hash: fn(&str) -> u64) -> Boxed<'_, Option<Vec<u64>>> {
-        Box::pin(ready((!self.is_earlier_version).then(|| vec![hash(LOCAL_CLIENT)])))
+        Box::pin(ready((!self.is_silent).then(|| vec![hash(LOCAL_CLIENT)])))
     }
     /// The local session always wins.
     fn contest(&self, theirs: Vec<Candidate>, _: bool, _: bool) -> Boxed<'_, Vec<Candidate>> {
@@ -405,13 +405,13 @@ async fn peer_compares_only_its_own_clients_unless_it_has_an_earlier_version() {
     let candidate = |id: &String| Candidate { client_id: id.as_str().into(), epoch: Epoch(1), queued: 0 };
     let mut view = view();
     view.members.push(Member { name: "peer".into(), ..Member::default() });
-    for (is_earlier_version, expected) in [(false, &clients[5000..]), (true, &clients[..])] {
-        let (directory, of_peer) = (tempfile::tempdir().unwrap(), Calls { is_earlier_version, ..Calls::default() });
+    for (is_silent, expected) in [(false, &clients[5000..]), (true, &clients[..])] {
+        let (directory, of_peer) = (tempfile::tempdir().unwrap(), Calls { is_silent, ..Calls::default() });
         let peer = Some(importer(&directory.path().join("peer"), &of_peer).await.0);
         let calls = Calls { peer, candidates: clients.iter().map(candidate).collect(), ..Calls::default() };
         let (handoff, _) = importer(&directory.path().join("own"), &calls).await;
         handoff.resolve_duplicates(&view, &view.members[0]).await.unwrap();
-        assert!(of_peer.arguments.lock().contested_clients == expected, "earlier version: {is_earlier_version}");
+        assert!(of_peer.arguments.lock().contested_clients == expected, "silent: {is_silent}");
     }
 }
 
@@ -474,7 +474,7 @@ async fn stop_records_last_jobs_only_if_it_has_some_that_no_replica_gets() {
             state.role = role;
             state.saved.view = Some(view());
         });
-        internal::replicate_last_jobs(&handoff, has_jobs).await;
+        handoff.replicate_last_jobs(has_jobs).await;
         assert_eq!(handoff.state.lock().saved.has_unreplicated_jobs, is_recorded, "{role:?}");
     }
 }
@@ -489,8 +489,8 @@ async fn superseded_store_keeps_the_last_wills_that_its_replica_lacks() {
     });
     let message = Arc::new(mqtt::Message::new("t", &[], b"will"));
     let will = brokerd_base::router::Outbound { message, ticket: None, share: None, retained_at: 0 };
-    internal::persist_unstored(&handoff, vec![("peer".into(), 1, will)]).await.unwrap();
-    internal::replicate_last_jobs(&handoff, false).await;
+    handoff.persist_unstored(vec![("peer".into(), 1, will)]).await.unwrap();
+    handoff.replicate_last_jobs(false).await;
     handoff.update(|state| state.role = Role::Joining);
     handoff.clear_local_store(&view()).await.unwrap();
     let notes = handoff.parts.store.notes().await.unwrap();

@@ -95,8 +95,6 @@ pub(super) const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
 pub(super) const STORE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that has left may only be restarting with its older version. The switch to Raft would lock it out.
-pub(super) const RAFT_SWITCH_DELAY: Duration = Duration::from_secs(600);
 
 /// A new replica takes a while, so a missing replica raises an alarm only after this time.
 pub(super) const NO_REPLICA_ALARM_DELAY: Duration = Duration::from_secs(30);

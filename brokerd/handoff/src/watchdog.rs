@@ -86,7 +86,7 @@ impl Watchdog {
         if self.lagging.values().all(|member| member.is_stalled(limit, now)) { self.find_cause(view) } else { None }
     }
 
-    /// `None` if the steps are complete, or wait for an earlier version, which reports no progress.
+    /// `None` if the steps are complete.
     fn update_lagging(&mut self, answers: &[&Status], now: Instant) -> Option<()> {
         let step = answers.iter().map(|status| status.step).min()?;
         step.next()?;
@@ -95,7 +95,7 @@ impl Watchdog {
             before.clear();
         }
         for status in answers.iter().filter(|status| status.step == step) {
-            let report = status.progress.as_ref()?;
+            let report = &status.progress;
             let new = || Lagging { report: report.clone(), advanced_at: now, failures: 0, failed: None };
             let mut member = before.remove(&status.name).unwrap_or_else(new);
             member.update(report, now);

@@ -1,11 +1,11 @@
 //! Requests between nodes. Those about the view are JSON, like the file `view`. Those with sessions or messages are
 //! protobuf. The first byte names the kind.
 
+use brokerd_base::legacy;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::paxos::Ballot;
 use super::progress::ProgressReport;
 use super::proof::{Acknowledged, Takeover};
 use super::raft::{LogReport, ViewDecision};
@@ -23,8 +23,8 @@ pub(super) const RAFT: u8 = 16;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ControlRequest {
     pub(super) view: Option<ViewDecision>,
-    #[serde(default)]
-    pub(super) knows_raft: bool,
+    #[serde(flatten, skip_deserializing)]
+    pub(super) legacy: legacy::ViewFlags,
     pub(super) is_serving: bool,
     pub(super) ask: Command,
 }
@@ -35,8 +35,6 @@ pub(super) enum Command {
     Nudge,
     /// Asks for the status. A member first works towards this step of the round.
     Poll(Step),
-    Prepare(Ballot),
-    Accept(Ballot, Box<ViewDecision>),
 }
 
 /// The steps of a round. Each begins when all members have finished the one before.
@@ -79,19 +77,12 @@ impl Step {
 pub(super) struct ControlResponse {
     /// The view of the answering node, if it differs. Nothing else is valid then.
     pub(super) view: Option<ViewDecision>,
-    #[serde(default)]
-    pub(super) knows_raft: bool,
+    #[serde(flatten, skip_deserializing)]
+    pub(super) legacy: legacy::ViewFlags,
     pub(super) is_serving: bool,
     pub(super) status: Option<Status>,
-    pub(super) vote: Option<Vote>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Vote {
-    pub(super) directory: u64,
-    pub(super) promised: Ballot,
-    pub(super) accepted: Option<(Ballot, ViewDecision)>,
-}
 
 /// The progress of a member's stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,9 +102,8 @@ pub(super) struct Status {
     pub(super) directory: u64,
     pub(super) origin: u64,
     pub(super) zone: String,
-    /// Whether its version and its configuration permit the switch to Raft.
-    #[serde(default)]
-    pub(super) allows_raft: bool,
+    #[serde(flatten, skip_deserializing)]
+    pub(super) legacy: legacy::ViewFlags,
     pub(super) raft: Option<LogReport>,
     pub(super) linked: Vec<(String, u64)>,
     /// The members that it considers down.
@@ -125,31 +115,22 @@ pub(super) struct Status {
     /// The complete replicas that it could import: their ids and commits.
     pub(super) replicas: Vec<(u64, u64)>,
     /// The ids of the complete replicas whose last import has failed for a reason that can pass, like a full disk.
-    #[serde(default)]
     pub(super) withheld_replicas: Vec<u64>,
     /// The replica for which it waits before it acknowledges.
     pub(super) replica: Option<Replica>,
     /// It can stop waiting for an unwanted replica only when a later view lacks it.
     pub(super) needs_view: bool,
     pub(super) step: Step,
-    /// `None` from an earlier version.
-    pub(super) progress: Option<ProgressReport>,
+    pub(super) progress: ProgressReport,
     /// The nodes that must not join yet, because their last joins have failed.
-    #[serde(default)]
     pub(super) delayed_joiners: Vec<String>,
-    /// Whether it knows the steps before `Flush`.
-    #[serde(default)]
-    pub(super) can_seal: bool,
     /// Whether it deletes its outdated store or checks its store, and joins afterwards.
-    #[serde(default)]
     pub(super) is_clearing: bool,
-    #[serde(default)]
     pub(super) intent: StopIntent,
-    /// Whether it has made its last commit, and waits to end together with all members. `None` from an earlier version.
-    pub(super) awaits_joint_stop: Option<bool>,
+    /// Whether it has made its last commit, and waits to end together with all members.
+    pub(super) awaits_joint_stop: bool,
     pub(super) departure: Option<Departure>,
     /// Whether it stops with jobs that its replica may lack.
-    #[serde(default)]
     pub(super) is_replica_behind: bool,
     /// The nodes that an operator has removed.
     pub(super) removed: Vec<String>,
@@ -157,9 +138,8 @@ pub(super) struct Status {
     pub(super) brings_sessions: bool,
     /// The cluster that it has left for this one.
     pub(super) merged: Option<MergedCluster>,
-    /// For the store on its disk. `None` from an earlier version.
+    /// For the store on its disk.
     pub(super) acknowledged: Option<Acknowledged>,
-    #[serde(default)]
     pub(super) takeovers: Vec<Takeover>,
 }
 

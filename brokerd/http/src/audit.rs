@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use brokerd_admin::grpc::{AccessChange, Need};
+use brokerd_admin::grpc::{AccessChange, Need, summarize};
 use brokerd_base::audit::Change;
 use brokerd_base::time::wall_millis;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ pub(super) fn note_done(change: AccessChange) {
 }
 
 pub(super) fn is_change(route: &Route, call: &Call) -> bool {
-    route.method != Method::GET && route.need != Need::See && call.flag("dry_run") != Ok(Some(true))
+    route.operation.action().is_some() && call.flag("dry_run") != Ok(Some(true))
 }
 
 /// Runs and records a change. A task of its own does that, so that a caller cannot avoid the entry by hanging up.
@@ -70,10 +70,10 @@ pub(super) async fn run_change(
 
 /// A request that fails after a part of its work has two entries: for that part, and for the failure.
 fn entries(route: &Route, call: &Call, answer: &Result<Answer, ApiError>, done: &[AccessChange]) -> Vec<Change> {
-    let is_login = route.need == Need::Nothing;
+    let is_login = route.operation.need() == Need::Nothing;
     let is_page = call.caller.as_ref().is_some_and(|caller| caller.auth_method == AuthMethod::Cookie);
     // Scripts publish too often for the audit log, and password guessing could fill it.
-    if route.need == Need::Publish && !is_page || is_login && answer.is_err() {
+    if route.operation.need() == Need::Publish && !is_page || is_login && answer.is_err() {
         return Vec::new();
     }
     let body = serde_json::from_slice(&call.body).unwrap_or_default();
@@ -95,7 +95,7 @@ fn entries(route: &Route, call: &Call, answer: &Result<Answer, ApiError>, done: 
         ..Change::default()
     };
     if let Some(ChangedNames(names)) = answer.as_ref().ok().and_then(|answer| answer.extensions().get()) {
-        entry.subject = summarize(names);
+        entry.subject = summarize(names.iter());
         entry.names.clone_from(names);
     }
     if is_login {
@@ -106,17 +106,9 @@ fn entries(route: &Route, call: &Call, answer: &Result<Answer, ApiError>, done: 
         return vec![entry];
     }
     let names = Vec::from_iter(BTreeSet::from_iter(done.iter().flat_map(|change| change.names.clone())));
-    let subject = if entry.subject.is_empty() { summarize(&names) } else { entry.subject.clone() };
+    let subject = if entry.subject.is_empty() { summarize(names.iter()) } else { entry.subject.clone() };
     let made = Change { subject, names, detail: describe(done), failure: String::new(), ..entry.clone() };
     if entry.failure.is_empty() { vec![made] } else { vec![made, entry] }
-}
-
-fn summarize(names: &[String]) -> String {
-    match names {
-        [] => String::new(),
-        [only] => only.clone(),
-        [first, more @ ..] => format!("{first} and {} more", more.len()),
-    }
 }
 
 /// Names the tenant where it changes, and the owner of each change if there are several.
@@ -186,7 +178,7 @@ fn subject_values(body: &serde_json::Map<String, Value>) -> impl Iterator<Item =
 fn log(route: &Route, call: &Call, path: &str, status: StatusCode) {
     let (who, path, status) = (call::excerpt(caller_name(call)), call::excerpt(path), status.as_u16());
     let (from, method) = (call.from, &route.method);
-    if route.need == Need::Publish {
+    if route.operation.need() == Need::Publish {
         tracing::debug!(target: "brokerd_base::audit", who, %from, %method, path, status, "published by HTTP");
     } else {
         tracing::info!(target: "brokerd_base::audit", who, %from, %method, path, status, "changed by HTTP");

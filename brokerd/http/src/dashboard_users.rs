@@ -110,7 +110,7 @@ impl DashboardUsers {
             })?;
             Ok::<_, String>(UserFile { access, users })
         };
-        config.people_file.as_ref().map(load).transpose()
+        config.users_file.as_ref().map(load).transpose()
     }
 
     /// Returns the name and the role. The file takes precedence. A name from the user database has its password's id.

@@ -5,8 +5,7 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use brokerd_admin::grpc::{Asker, Role};
-use brokerd_admin::internal::LINK_USER;
+use brokerd_admin::grpc::{Asker, LINK_USER, Role};
 use brokerd_config as config;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN};
 use hyper::{Method, StatusCode};

@@ -31,9 +31,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 
-use brokerd_admin::grpc::{ApplyFn, Asker, Dashboard};
+use brokerd_admin::grpc::{ApplyFn, Asker, Dashboard, LINK_USER};
 use brokerd_admin::health::Subject;
-use brokerd_admin::internal::LINK_USER;
 use brokerd_base::datadir::Entry;
 use brokerd_base::sockets::{self, Sockets};
 use brokerd_base::time::wall_millis;
@@ -73,7 +72,6 @@ pub struct Http {
 }
 
 /// The sockets and files of an API that does not answer yet.
-#[doc(hidden)]
 pub struct BoundApi {
     gate: AccessControl,
     revocations: Revocations,
@@ -96,7 +94,6 @@ impl Http {
     }
 
     /// The part of a start that a dry run can try.
-    #[doc(hidden)]
     pub fn bind(all: &config::Config) -> Result<Option<BoundApi>, String> {
         let (config, secret) = (&all.http, all.cluster.secret.as_ref());
         let Some(listen) = config.listen else { return Ok(None) };
@@ -108,7 +105,6 @@ impl Http {
         Ok(Some(BoundApi { gate, revocations, tls, listeners, bound }))
     }
 
-    #[doc(hidden)]
     pub fn open(api: BoundApi, all: &config::Config) -> Result<Self, String> {
         let BoundApi { gate, revocations, tls, listeners, bound } = api;
         let unavailable = |error| unavailable(bound, &error);
@@ -160,12 +156,10 @@ impl Http {
         read_logins(self.cell.get().cloned())
     }
 
-    #[doc(hidden)]
     pub fn reload(&self) -> Result<(), String> {
         reload(self.cell.get().cloned())
     }
 
-    #[doc(hidden)]
     pub fn reload_keys(&self) -> Result<(), String> {
         self.cell.get().map_or(Ok(()), |node| read_keys(node, login_config(node)).map(|take| take()))
     }

@@ -344,7 +344,7 @@ impl Node {
                 for row in answer.answer.map(R::of).unwrap_or_default() {
                     let key = row.key(&node);
                     let is_better = found.get(&key).is_none_or(|(other, _)| other.rank() < row.rank());
-                    // Earlier versions return all rows.
+                    // A client may have rows that were not asked for.
                     if is_better && missing.binary_search(&&*key).is_ok() {
                         found.insert(key, (row, node.clone()));
                     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_admin::grpc::Need;
+use brokerd_admin::grpc::Operation;
 use brokerd_base::registry::Boxed;
 use hyper::{Method, StatusCode};
 
@@ -17,7 +17,7 @@ pub(super) struct Route {
     pub(super) method: Method,
     /// The path below `/api/v5`. `{}` matches any single part.
     pub(super) path: &'static str,
-    pub(super) need: Need,
+    pub(super) operation: Operation,
     pub(super) takes: &'static [&'static str],
     pub(super) run: Handler,
 }
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn public_routes_are_read_only() {
-        for route in ROUTES.iter().filter(|route| route.need == Need::Nothing) {
+        for route in ROUTES.iter().filter(|route| route.operation.need() == brokerd_admin::grpc::Need::Nothing) {
             assert!(route.method == Method::GET || route.path == "/login", "{} {}", route.method, route.path);
         }
     }

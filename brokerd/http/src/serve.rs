@@ -127,9 +127,9 @@ async fn handle(request: Request<Incoming>, from: SocketAddr, node: &Arc<Node>) 
         return Ok(file.answer(&head.headers));
     }
     let (route, parts) = routes::find(&head.method, head.uri.path())?;
-    let caller = match route.need {
+    let caller = match route.operation.need() {
         Need::Nothing => None,
-        _ => Some(authorize(route.need, node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
+        _ => Some(authorize(route.operation.need(), node.gate.caller(&head.method, &head.headers, wall_millis())?)?),
     };
     let grant = caller.clone().map(|caller| Grant::new(node, caller, &head.headers));
     let query = call::parse_query(head.uri.query())?;

@@ -5,9 +5,6 @@
 pub mod bridge_topic;
 pub mod chunks;
 pub mod codec;
-mod compat;
-#[doc(hidden)]
-pub mod internal;
 pub mod message;
 pub mod mountpoint;
 pub mod packet;

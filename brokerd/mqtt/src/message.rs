@@ -169,3 +169,38 @@ fn property_flags(properties: &[u8]) -> u32 {
 
 /// A message that its receivers share.
 pub type SharedMessage = Arc<Message>;
+
+impl Message {
+    /// Whether a full store must keep a message, because nobody would send it again. The id shows that for wills, delayed
+    /// messages and presence events.
+    #[inline]
+    #[must_use]
+    pub const fn is_unrepeatable(&self) -> bool {
+        self.has_unrepeatable_mark() || self.id.worker >= MessageId::EVENTS
+    }
+
+    /// Whether [`Self::mark_unrepeatable`] was called.
+    #[inline]
+    #[must_use]
+    pub const fn has_unrepeatable_mark(&self) -> bool {
+        self.properties_len & UNREPEATABLE != 0
+    }
+
+    /// The mark is not stored.
+    #[inline]
+    pub const fn mark_unrepeatable(&mut self) {
+        self.properties_len |= UNREPEATABLE;
+    }
+
+    /// A copy that differs only in its encoded properties.
+    #[must_use]
+    pub fn with_properties(&self, properties: &[u8]) -> Self {
+        let mut copy = Self::new(self.topic(), properties, self.payload());
+        copy.id = self.id;
+        copy.qos = self.qos;
+        copy.retain = self.retain;
+        copy.expires_at = self.expires_at;
+        copy.properties_len |= self.properties_len & UNREPEATABLE;
+        copy
+    }
+}

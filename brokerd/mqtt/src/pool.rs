@@ -19,9 +19,9 @@ pub struct Pool {
     used: VecDeque<SharedMessage>,
     /// See [`crate::session::Outputs::list_drops`]. The list is here because that released struct cannot get a field.
     pub(crate) drops: Option<Vec<crate::session::Dropped>>,
-    /// See [`crate::session::internal::take_last_drop`].
+    /// See [`crate::session::Outputs::take_last_drop`].
     pub(crate) last_drop: Option<crate::session::Dropped>,
-    /// See [`crate::session::internal::drop_count`].
+    /// See [`crate::session::Outputs::drop_count`].
     pub(crate) drop_count: u64,
 }
 

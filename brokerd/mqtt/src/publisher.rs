@@ -106,7 +106,7 @@ pub fn with_owner(message: &Message, publisher: Option<Publisher<'_>>, tenant: &
         put_property(&["@", tenant], &mut properties);
     }
     properties.extend_from_slice(others);
-    crate::internal::with_properties(message, &properties)
+    message.with_properties(&properties)
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ pub trait ClientScope {
 
 /// The default is a publication by a client without a scope.
 #[derive(Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Details<'a> {
     /// Belongs to the client in `clientid`.
     pub scope: Option<&'a dyn ClientScope>,

@@ -5,7 +5,6 @@
 
 mod action;
 mod budget;
-mod compat;
 mod dead_letter;
 mod definition;
 mod details;
@@ -32,7 +31,6 @@ mod tests;
 mod value;
 
 pub use budget::{Limits, MAX_STEPS};
-pub use compat::*;
 pub use definition::{Definition, Example};
 pub use details::{ClientScope, Details};
 pub use error::{CompileError, Failure};

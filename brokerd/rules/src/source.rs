@@ -52,7 +52,6 @@ impl Event {
 
 /// What has happened to a message after its publication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MessageEvent {
     /// A subscriber has acknowledged it.
     Acked,

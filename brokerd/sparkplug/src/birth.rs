@@ -6,7 +6,6 @@ use crate::scan;
 
 /// The metrics of an NBIRTH or DBIRTH, without their values.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Birth {
     /// Sorted by name.
     metrics: Box<[Declared]>,

@@ -13,7 +13,6 @@ const MAX_SIZE: usize = 1 << 20;
 
 /// In JSON, this is an object with one key: `sparkplug` or `sparkplug_error`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Decoded {
     #[serde(rename = "sparkplug")]
     View(View),

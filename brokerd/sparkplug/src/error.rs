@@ -6,7 +6,6 @@ use crate::compression::MAX_UNPACKED_BYTES;
 use crate::scan::{MAX_DEPTH, MAX_ELEMENTS};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Error {
     Invalid(String),
     TooDeep,

@@ -12,7 +12,6 @@ const KEY_BYTES: usize = 2048;
 
 /// The JSON of each [`Decoded`], by [`Self::key`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct NodeViews(BTreeMap<u64, String>);
 
 impl NodeViews {

@@ -5,7 +5,6 @@ const CERTIFICATES: &str = "$sparkplug/certificates/";
 
 /// The type of a message, for both edge nodes and devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Kind {
     Birth,
     Death,
@@ -15,7 +14,6 @@ pub enum Kind {
 
 /// A topic whose payloads are protobuf. The STATE of a host is JSON or text, so its topic is none of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Topic<'a> {
     /// The levels before `spBv1.0` with their last `/`, such as a mountpoint or `$sparkplug/certificates/`.
     pub prefix: &'a str,

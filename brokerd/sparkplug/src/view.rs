@@ -17,7 +17,6 @@ const VALUE_SIZE: usize = 16;
 const GOOD_QUALITY: i64 = 192;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct View {
     /// In milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,7 +30,6 @@ pub struct View {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MetricView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,

@@ -2,13 +2,13 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use brokerd_config::{FileText, Machine, NodeDefaults, Problem, Running, Sources};
+use brokerd_config::{FileText, Machine, NodeDefaults, Problem, Sources};
 use tempfile::TempDir;
 
 use super::Error;
-use crate::broker::triggers::WatchedFiles;
-use crate::broker::{Origin, Reread};
-use crate::defaults;
+use brokerd_node::broker::Origin;
+use brokerd_node::broker::triggers::WatchedFiles;
+use brokerd_node::defaults;
 
 /// Any keys of `config/brokerd.toml`. [`Self::set`] wins over the environment, and the environment over the file.
 #[derive(Clone, Default)]
@@ -63,10 +63,6 @@ impl Config {
         Ok(Sources { file, environment, set, node_defaults, machine: Machine::here(), ..Sources::default() })
     }
 
-    fn load(&self) -> Result<Running, Vec<Problem>> {
-        Running::load(&self.sources().map_err(|problem| vec![problem])?)
-    }
-
     /// Creates the directory of an ephemeral broker, and sets the keys for it.
     pub(super) fn create_temporary_directory(&mut self) -> Result<Option<TempDir>, Error> {
         let directory = self.is_ephemeral.then(defaults::temporary_directory).transpose().map_err(Error::Start)?;
@@ -83,14 +79,10 @@ impl Config {
         let running = loaded.map_err(|problems| Error::Config(lines(problems)))?;
         self.node_defaults = Some(NodeDefaults::of(&running.config().node));
         let config = self.clone();
-        Ok(Origin { running, read: Box::new(move || config.sources()) })
+        Ok(Origin { running, read: Arc::new(move || config.sources()) })
     }
 
     pub(super) fn watch(&self) -> WatchedFiles {
         WatchedFiles::for_config(self.file.clone())
-    }
-
-    pub(super) fn into_reread(self) -> Reread {
-        Arc::new(move || self.load().map(|running| running.config().clone()))
     }
 }

@@ -13,8 +13,8 @@ use brokerd_config::Bind;
 pub use config::Config;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::broker::triggers::{Triggers, WatchedFiles, reload_on_trigger, watch_secret_files};
-use crate::broker::{self, StartOptions};
+use brokerd_node::broker::triggers::{Triggers, WatchedFiles, reload_on_trigger, watch_secret_files};
+use brokerd_node::broker::{self, StartOptions};
 
 /// Your own logins, by the enhanced authentication of MQTT 5. See [`Builder::login`].
 pub mod login {
@@ -85,18 +85,17 @@ impl Builder {
         let directory = self.config.create_temporary_directory()?;
         let files = self.config.watch();
         let origin = self.config.origin()?;
-        let released = origin.running.config().clone();
-        for warning in &released.warnings {
+        let config = origin.running.config().clone();
+        for warning in &config.warnings {
             tracing::warn!("{warning}");
         }
-        let files = released.node.reload_on_change.then(|| files.with_files(origin.running.reloaded_files()));
+        let files = config.node.reload_on_change.then(|| files.with_files(origin.running.reloaded_files()));
         let secrets = WatchedFiles::for_secrets(origin.running.secret_files());
         let owns_store = self.options.store.is_none();
-        let options = StartOptions { origin: Some(origin), reread: Some(self.config.into_reread()), ..self.options };
-        let started = broker::Broker::start_with(&released, options, |_| {}).await;
+        let started = broker::Broker::start(origin, self.options, |_| {}).await;
         let node = Arc::new(started.map_err(|error| Error::Start(format!("{error:#}")))?);
         let watcher = AbortOnDropHandle::new(tokio::spawn(watch_files(node.clone(), files, secrets)));
-        Ok(Broker { node, watcher, owns_store, drain_on_stop: released.node.drain_on_stop, _directory: directory })
+        Ok(Broker { node, watcher, owns_store, drain_on_stop: config.node.drain_on_stop, _directory: directory })
     }
 }
 

@@ -80,7 +80,6 @@ pub struct Waiting {
 
 /// A queue entry without its message.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct QueuedId {
     pub(crate) sid: Sid,
     pub(crate) id: MessageId,
@@ -295,20 +294,12 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Leaves nothing in the table `log`, which version 0.3.0 ignores. May block.
-    #[doc(hidden)]
-    fn empty_log(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
-
     /// Whether the store may become full before the next commit. Must return at once.
-    #[doc(hidden)]
     fn is_nearly_full(&self) -> bool {
         false
     }
 
     /// About how many bytes the store can take until it is full. Must return at once.
-    #[doc(hidden)]
     fn spare_bytes(&self) -> u64 {
         if self.is_full() { 0 } else { u64::MAX }
     }
@@ -320,7 +311,6 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
 
     /// Like [`Self::space_for_due_messages`], with the whole reserve. If that is less than `wanted`, the backend adds
     /// preallocated space.
-    #[doc(hidden)]
     fn space_with_reserve(&self, _wanted: u64) -> u64 {
         self.space_for_due_messages()
     }
@@ -330,16 +320,7 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// Restores the rows of a replica into an empty store. The store can be used after the call with `is_last`.
-    #[deprecated(
-        note = "a node never calls it: a failover imports the replica with `Held::sessions` and `Held::fetch`"
-    )]
-    async fn refill(&self, _rows: &[u8], _is_last: bool) -> Result<(), StoreError> {
-        Err(StoreError::Down("this backend has no replicas".into()))
-    }
-
     /// The queue entries of these sessions, in order. Only a store with notes needs this.
-    #[doc(hidden)]
     async fn queued_ids(&self, _: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
         Ok(Vec::new())
     }

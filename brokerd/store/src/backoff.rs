@@ -11,7 +11,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Backoff {
     state: Mutex<State>,
     /// Until a connection works, only one is tried at a time. The others wait for its result.
@@ -38,7 +37,6 @@ struct Failure {
 
 /// A connection attempt. Dropping it counts as a failure, because the caller's timeout drops it.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Attempt<'b> {
     backoff: Option<&'b Backoff>,
     _trial: Option<SemaphorePermit<'b>>,

@@ -9,14 +9,12 @@
 pub mod archive;
 mod backend;
 pub mod backoff;
-mod compat;
 mod embedded;
 mod error;
 mod fan_out;
 mod format;
 mod front;
-#[doc(hidden)]
-pub mod internal;
+pub mod legacy;
 pub mod lookup;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod metered;
@@ -43,7 +41,7 @@ mod stream;
 pub mod contract;
 
 #[cfg(feature = "redis")]
-pub use self::redis::{RedisSettings, redis, redis_with};
+pub use self::redis::{RedisSettings, redis};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
@@ -55,21 +53,28 @@ pub use embedded::{copied_memory, memory, shared_memory};
 pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
-pub use mysql::{mysql, mysql_with};
+pub use mysql::{mysql};
 pub use new_sessions::NewSessions;
 pub use note::{Groups, Label, Missed, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
 #[cfg(feature = "postgres")]
-pub use postgres::{Insertion, Login, NotInserted, postgres, postgres_with};
+pub use postgres::{Insertion, Login, NotInserted, postgres};
 pub use record::{SessionRecord, Sid, Stamp, UnixMillis};
 #[cfg(feature = "sql")]
 pub use sql::{ServerSettings, Tls};
 pub use stats::{BackendStats, SYNC_BOUNDS_MICROS, Stats};
 
-pub use compat::*;
+pub use backend::QueuedId;
+pub use embedded::replica::set_aside::{SET_ASIDE_MARK, SetAsideReason, SetAsideStore, set_aside};
+pub use fan_out::{FAN_OUT_END, cursor_note, early_note, fan_out_position, session_has};
+pub use format::delayed_file::{decode_delayed_file, encode_delayed_file};
 pub use format::{
     DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_message, encode_session,
 };
+pub use front::overflow::allow_overflow;
+pub use front::queued_ids::{OVERFLOW_NOTE, QueuedIds};
+pub use record::{successor_id, superseded_id};
+pub use reserve::{adds_only_unrepeatable, drop_replaced_will};
 
 /// The log message after changes went to another server than before.
 #[cfg(any(feature = "redis", feature = "sql"))]

@@ -11,7 +11,6 @@ const ROW_OVERHEAD: usize = 72;
 
 /// New sessions of one node, for [`crate::Store::insert_sessions`]. Their records are encoded already, so they are never cloned.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct NewSessions {
     node: Box<str>,
     client_ids: String,

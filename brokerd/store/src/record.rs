@@ -81,7 +81,6 @@ impl SessionRecord {
 
     /// The record of a session that has ended at `now`, but keeps messages for other clients. Saving it renames the stored
     /// session, so that a new session of its client does not delete these messages. `random` makes the name unique.
-    #[doc(hidden)]
     #[must_use]
     pub fn into_placeholder(self, now: UnixMillis, random: u64) -> Self {
         let client_id = format!("{PLACEHOLDER_PREFIX}{random:016x}").into();
@@ -89,7 +88,6 @@ impl SessionRecord {
     }
 
     /// See [`Self::into_placeholder`].
-    #[doc(hidden)]
     #[must_use]
     pub fn is_placeholder(&self) -> bool {
         self.expiry == 0 && self.client_id.starts_with(PLACEHOLDER_PREFIX)

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use mqtt::internal::{has_unrepeatable_mark, is_unrepeatable};
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
@@ -24,21 +23,18 @@ const REPLACED_MARK: MessageId = MessageId { worker: 6, ..RESERVE_MARK };
 impl Op {
     /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
     /// earlier.
-    #[doc(hidden)]
     #[must_use]
     pub const fn use_reserve() -> Self {
         Self::DropDelayed(RESERVE_MARK)
     }
 
     /// Lets its batch use all but the store's working space, because nobody would send its messages again.
-    #[doc(hidden)]
     #[must_use]
     pub const fn use_whole_reserve() -> Self {
         Self::DropDelayed(WHOLE_RESERVE_MARK)
     }
 
     /// Lets a small batch use a part of the store's working space, because it may revoke access.
-    #[doc(hidden)]
     #[must_use]
     pub const fn use_working_space() -> Self {
         Self::DropDelayed(WORKING_SPACE_MARK)
@@ -84,7 +80,7 @@ pub(crate) struct Unrepeatable {
 impl Unrepeatable {
     pub(crate) fn in_batch(ops: &[Op]) -> Self {
         let body = |op: &Op| match op {
-            Op::PutMessage(id, message) if is_unrepeatable(message) => Some(*id),
+            Op::PutMessage(id, message) if message.is_unrepeatable() => Some(*id),
             _ => None,
         };
         Self { bodies: ops.iter().filter_map(body).collect() }
@@ -93,10 +89,10 @@ impl Unrepeatable {
     pub(crate) fn contains(&self, op: &Op) -> bool {
         match op {
             Op::Enqueue { entry: Entry { body: Body::Shared(id, _), .. }, .. } => self.bodies.contains(id),
-            Op::PutRetained { message: Some(message), .. } => is_unrepeatable(message),
+            Op::PutRetained { message: Some(message), .. } => message.is_unrepeatable(),
             // The publisher of a new delayed message can be refused, so only the id of a will decides.
-            Op::PutDelayed(delayed) => has_unrepeatable_mark(&delayed.message) || delayed.id.worker == WILL,
-            _ => queued_message(op).is_some_and(|message| is_unrepeatable(message)),
+            Op::PutDelayed(delayed) => delayed.message.has_unrepeatable_mark() || delayed.id.worker == WILL,
+            _ => queued_message(op).is_some_and(|message| message.is_unrepeatable()),
         }
     }
 }
@@ -105,7 +101,7 @@ impl Unrepeatable {
 #[must_use]
 pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
     // This is quicker, and decides for nearly all batches.
-    if ops.iter().find_map(queued_message).is_some_and(|message| !is_unrepeatable(message)) {
+    if ops.iter().find_map(queued_message).is_some_and(|message| !message.is_unrepeatable()) {
         return false;
     }
     let unrepeatable = Unrepeatable::in_batch(ops);
@@ -114,7 +110,7 @@ pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
 
 /// Whether a change is the row of a will whose other source is about to go. A full disk takes it, and the workers limit such rows.
 pub(crate) fn moves_will(op: &Op) -> bool {
-    matches!(op, Op::PutDelayed(row) if row.id.worker == WILL && has_unrepeatable_mark(&row.message))
+    matches!(op, Op::PutDelayed(row) if row.id.worker == WILL && row.message.has_unrepeatable_mark())
 }
 
 /// What a full store applies instead of a retained message at QoS 0. Its publisher never learns of the refusal, so a restart
@@ -128,7 +124,7 @@ pub(crate) fn drop_of_predecessor(op: &Op) -> Option<Op> {
 }
 
 pub(crate) fn queues_unrepeatable(ops: &[Op]) -> bool {
-    ops.iter().filter_map(queued_message).any(|message| is_unrepeatable(message))
+    ops.iter().filter_map(queued_message).any(|message| message.is_unrepeatable())
 }
 
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {

@@ -6,7 +6,7 @@ pub struct Request {
     pub hlc: u64,
     #[prost(
         oneof = "request::What",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 20"
     )]
     pub what: ::core::option::Option<request::What>,
 }
@@ -40,8 +40,6 @@ pub mod request {
         Take(super::Take),
         #[prost(message, tag = "14")]
         Outdated(super::Outdated),
-        #[prost(message, tag = "15")]
-        FetchCopy(super::FetchCopy),
         #[prost(message, tag = "20")]
         Entrust(super::Entrust),
     }
@@ -89,7 +87,7 @@ pub struct Superseded {
     /// The new owner begins anew: what was there ends.
     #[prost(bool, tag = "3")]
     pub clean: bool,
-    /// A CONNECT waits for the answer, which comes when everybody has the will of the connection before. Older nodes do not wait.
+    /// A CONNECT waits for the answer, which comes when everybody has the will of the connection before.
     #[prost(bool, tag = "4")]
     pub awaited: bool,
     /// The registrar is silent: the receiver sends the client's will if it holds it for another node.
@@ -175,15 +173,6 @@ pub struct Outdated {
     pub client_id: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub epoch: u64,
-}
-/// The sender cannot reach the node that has the session. The receiver may reach it, but answers with its copy all the same.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FetchCopy {
-    #[prost(message, optional, tag = "1")]
-    pub fetch: ::core::option::Option<Fetch>,
-    /// These nodes have answered themselves: their copies do not count.
-    #[prost(string, repeated, tag = "2")]
-    pub heard: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Owned {
@@ -379,9 +368,6 @@ pub struct Page {
     /// Bytes of the record that are behind this piece.
     #[prost(uint32, tag = "10")]
     pub record_missing: u32,
-    /// The session's own node, if that is gone: other nodes may keep messages for it that the session lacks; only with the end of the record.
-    #[prost(string, tag = "11")]
-    pub lacking: ::prost::alloc::string::String,
     /// Only with the end of the record.
     #[prost(message, optional, tag = "12")]
     pub unfetched: ::core::option::Option<Unfetched>,
@@ -438,9 +424,6 @@ pub struct Unfetched {
     /// The number of the last message that came from there.
     #[prost(uint64, tag = "2")]
     pub after: u64,
-    /// The epoch under which the session came from the replica of that node.
-    #[prost(uint64, optional, tag = "3")]
-    pub copied: ::core::option::Option<u64>,
 }
 /// Up to this number, what a worker of a node took from publishers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -50,7 +50,7 @@ pub mod frame {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
-    /// The newest version that the sender speaks; `oldest` is the oldest, 0 the same.
+    /// The newest version that the sender speaks; `oldest` is the oldest.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
     #[prost(string, tag = "2")]
@@ -92,10 +92,10 @@ pub struct Welcome {
     /// Messages link: the highest Forward number that the answering side has taken from this generation.
     #[prost(uint64, tag = "5")]
     pub received: u64,
-    /// The version that is spoken on this link. 0: the sender knows of one alone.
+    /// The version that is spoken on this link.
     #[prost(uint32, tag = "6")]
     pub protocol: u32,
-    /// The sender reads `flooded_ids` of a Message.
+    /// Always true: the sender reads `flooded_ids` of a Message.
     #[prost(bool, tag = "7")]
     pub takes_ids: bool,
 }
@@ -267,7 +267,7 @@ pub struct Row {
     pub online: u32,
     #[prost(uint32, tag = "6")]
     pub total: u32,
-    /// Of those with a connection, the members for which messages wait. Older nodes do not send it.
+    /// Of those with a connection, the members for which messages wait.
     #[prost(uint32, tag = "7")]
     pub behind: u32,
 }
@@ -440,8 +440,7 @@ pub struct Message {
     /// Shared groups, as `$share/group/filter`, that the receiver serves.
     #[prost(string, repeated, tag = "13")]
     pub serve_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Where it is flooded: all nodes that are flooded with it. They serve the groups that neither list names, each group
-    /// by the one of its nodes with the highest rendezvous hash of (group, node).
+    /// Only in the file `peer-queues.brokerd`: the names for `flooded_ids`.
     #[prost(string, repeated, tag = "14")]
     pub flooded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Hash of the publisher's client id, for strategies that go by it.
@@ -453,7 +452,8 @@ pub struct Message {
     /// How often it has found no member where it was sent.
     #[prost(uint32, tag = "17")]
     pub hops: u32,
-    /// Replaces `flooded` if the receiver takes it: the 64 bit FNV-1a of each name.
+    /// Where it is flooded: the 64 bit FNV-1a of the name of each flooded node. These serve the groups that neither list
+    /// names, each group by the one of its nodes with the highest rendezvous hash of (group, node).
     #[prost(fixed64, repeated, tag = "18")]
     pub flooded_ids: ::prost::alloc::vec::Vec<u64>,
     /// The outbox of this message has settled all messages below this number.
@@ -550,92 +550,6 @@ pub struct Response {
     /// There was no room, or no such kind.
     #[prost(bool, tag = "3")]
     pub refused: bool,
-}
-/// A part of the copy that the receiver holds of the sender's sessions.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyPart {
-    /// Rises with each copy that the sender begins.
-    #[prost(uint64, tag = "1")]
-    pub copy: u64,
-    /// Where the rows begin in the stream of this copy.
-    #[prost(uint64, tag = "2")]
-    pub at: u64,
-    #[prost(bytes = "bytes", tag = "3")]
-    pub rows: ::prost::bytes::Bytes,
-    /// The rows up to the end of this part belong together.
-    #[prost(bool, tag = "4")]
-    pub ends: bool,
-    /// The copy is complete with this part.
-    #[prost(bool, tag = "5")]
-    pub whole: bool,
-    /// The sender's calendar, in milliseconds since 1970. The times in the rows are meant by it.
-    #[prost(uint64, tag = "6")]
-    pub wall: u64,
-    /// Another node holds the copy now. An earlier one of the receiver is out of date.
-    #[prost(bool, tag = "7")]
-    pub elsewhere: bool,
-}
-/// The sender has no data, and asks for the copy that the receiver has of it: the rows of a table after a key. The answer is a CopyBack.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyAsk {
-    #[prost(uint32, tag = "1")]
-    pub table: u32,
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    pub after: ::core::option::Option<::prost::bytes::Bytes>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyBack {
-    /// The number of the copy; 0 if there is none.
-    #[prost(uint64, tag = "1")]
-    pub copy: u64,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub rows: ::prost::bytes::Bytes,
-    /// Where to read on; absent at the end.
-    #[prost(uint32, optional, tag = "3")]
-    pub table: ::core::option::Option<u32>,
-    #[prost(bytes = "bytes", optional, tag = "4")]
-    pub after: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The numbers of sessions that other nodes have taken; only at the end.
-    #[prost(uint64, repeated, tag = "5")]
-    pub gone: ::prost::alloc::vec::Vec<u64>,
-    /// The other nodes that the receiver sees. One of them may have a later copy.
-    #[prost(string, repeated, tag = "6")]
-    pub others: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// Messages that the receiver keeps for a node that is gone, as far as these filters match them. The answer is a KeptMessages.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct KeptAsk {
-    #[prost(string, tag = "1")]
-    pub node: ::prost::alloc::string::String,
-    #[prost(string, repeated, tag = "2")]
-    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The last message of the answer before: this one continues after it.
-    #[prost(fixed64, tag = "3")]
-    pub origin: u64,
-    #[prost(uint32, tag = "4")]
-    pub worker: u32,
-    #[prost(uint64, tag = "5")]
-    pub sequence: u64,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct KeptMessages {
-    #[prost(message, repeated, tag = "3")]
-    pub messages: ::prost::alloc::vec::Vec<Message>,
-    /// There are more messages after these.
-    #[prost(bool, tag = "4")]
-    pub more: bool,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CopyTaken {
-    /// Everything up to here is there.
-    #[prost(uint64, tag = "1")]
-    pub up_to: u64,
-    /// An earlier part is not there: begin a new copy.
-    #[prost(bool, tag = "2")]
-    pub missing: bool,
-    /// There is no room for copies.
-    #[prost(bool, tag = "3")]
-    pub full: bool,
 }
 /// What a node asks, to have all that another one retains.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

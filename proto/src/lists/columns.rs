@@ -1,7 +1,6 @@
 //! The columns of every list. To add a column, add a line here. Never remove one, because scripts use them.
 
 use super::Kind::{Flag, Number, Text, Time};
-use super::client_row::ClientRow;
 use super::{Column, Kind, List, Value};
 use crate::admin::{
     Administrator, Alarm, AuditRow, Ban, BanOfTenant, Bridge, Certificate, Client, Listener, Setting, Subscription,
@@ -27,78 +26,65 @@ fn optional_text(text: &str) -> Value<'_> {
     if text.is_empty() { Value::Absent("-") } else { text.into() }
 }
 
-/// The list of clients, for a row that has the fields of [`Client`], and these further columns.
-macro_rules! clients {
-    (columns: [$($column:expr,)*], shown: [$($shown:literal),*]) => { List {
-        name: "clients",
-        none: "No clients.",
-        columns: &[
-            column("clientid", Text, "Client id", |row, _| (&row.client_id).into()),
-            column("username", Text, "User name", |row, _| {
-                row.username.as_ref().map_or(Value::Absent("undefined"), Into::into)
-            }),
-            column("peername", Text, "IP:port; of a disconnected client, the last one", |row, _| (&row.peername).into()),
-            column("clean_start", Flag, "Flag Clean Start or Clean Session", |row, _| row.clean_start.into()),
-            column("keepalive", Number, "Keep alive in seconds", |row, _| row.keepalive.into()),
-            column("session_expiry_interval", Number, "Seconds to keep the session after a disconnect", |row, _| {
-                row.session_expiry_interval.into()
-            }),
-            column("subscriptions", Number, "Number of subscriptions", |row, _| row.subscriptions.into()),
-            column("inflight", Number, "Messages sent, but not yet acknowledged", |row, _| row.inflight.into()),
-            column("awaiting_rel", Number, "QoS 2 messages received that wait for PUBREL", |row, _| {
-                row.awaiting_rel.into()
-            }),
-            column("delivered_msgs", Number, "Messages sent to the client", |row, _| row.delivered_msgs.into()),
-            column("enqueued_msgs", Number, "Messages in its queue", |row, _| row.enqueued_msgs.into()),
-            column("dropped_msgs", Number, "Messages dropped from its queue", |row, _| row.dropped_msgs.into()),
-            column("connected", Flag, "Whether it is connected", |row, _| row.connected.into()),
-            column("created_at", Time, "Start of the session", |row, _| time_or_absent(row.created_at, "-")),
-            column("connected_at", Time, "Start of the connection", |row, _| time_or_absent(row.connected_at, "-")),
-            column("disconnected_at", Time, "End of the last connection", |row, _| match row.disconnected_at {
-                0 => Value::LeftOut,
-                at => Value::Time(at),
-            }),
-            column("node", Text, "Node of the client", |_, node| node.into()),
-            column("proto_ver", Number, "3, 4 or 5 for MQTT 3.1, 3.1.1 or 5.0", |row, _| row.proto_ver.into()),
-            column("listener", Text, "Listener to which it connected", |row, _| (&row.listener).into()),
-            column("received_msgs", Number, "Messages received from the client", |row, _| row.received_msgs.into()),
-            column("enqueued_bytes", Number, "Size of its queue in bytes", |row, _| row.enqueued_bytes.into()),
-            column("epoch", Number, "Session version; the highest owns the client id", |row, _| row.epoch.into()),
-            $($column,)*
-        ],
-        shown: &[
-            "clientid",
-            "username",
-            "peername",
-            "node",
-            "proto_ver",
-            "connected",
-            "subscriptions",
-            "inflight",
-            "delivered_msgs",
-            "enqueued_msgs",
-            "dropped_msgs",
-            $($shown,)*
-        ],
-        narrow: &["clientid", "node", "connected", "inflight", "enqueued_msgs", "dropped_msgs"],
-        key: |row| [&row.client_id, ""],
-    } };
-}
-
-/// `clients list`, with the columns of version 0.4.0.
-pub static CLIENTS: List<Client> = clients! { columns: [], shown: [] };
-
 /// `clients list`
-pub static CLIENT_ROWS: List<ClientRow> = clients! {
-    columns: [
+pub static CLIENTS: List<Client> = List {
+    name: "clients",
+    none: "No clients.",
+    columns: &[
+        column("clientid", Text, "Client id", |row, _| (&row.client_id).into()),
+        column("username", Text, "User name", |row, _| {
+            row.username.as_ref().map_or(Value::Absent("undefined"), Into::into)
+        }),
+        column("peername", Text, "IP:port; of a disconnected client, the last one", |row, _| (&row.peername).into()),
+        column("clean_start", Flag, "Flag Clean Start or Clean Session", |row, _| row.clean_start.into()),
+        column("keepalive", Number, "Keep alive in seconds", |row, _| row.keepalive.into()),
+        column("session_expiry_interval", Number, "Seconds to keep the session after a disconnect", |row, _| {
+            row.session_expiry_interval.into()
+        }),
+        column("subscriptions", Number, "Number of subscriptions", |row, _| row.subscriptions.into()),
+        column("inflight", Number, "Messages sent, but not yet acknowledged", |row, _| row.inflight.into()),
+        column("awaiting_rel", Number, "QoS 2 messages received that wait for PUBREL", |row, _| {
+            row.awaiting_rel.into()
+        }),
+        column("delivered_msgs", Number, "Messages sent to the client", |row, _| row.delivered_msgs.into()),
+        column("enqueued_msgs", Number, "Messages in its queue", |row, _| row.enqueued_msgs.into()),
+        column("dropped_msgs", Number, "Messages dropped from its queue", |row, _| row.dropped_msgs.into()),
+        column("connected", Flag, "Whether it is connected", |row, _| row.connected.into()),
+        column("created_at", Time, "Start of the session", |row, _| time_or_absent(row.created_at, "-")),
+        column("connected_at", Time, "Start of the connection", |row, _| time_or_absent(row.connected_at, "-")),
+        column("disconnected_at", Time, "End of the last connection", |row, _| match row.disconnected_at {
+            0 => Value::LeftOut,
+            at => Value::Time(at),
+        }),
+        column("node", Text, "Node of the client", |_, node| node.into()),
+        column("proto_ver", Number, "3, 4 or 5 for MQTT 3.1, 3.1.1 or 5.0", |row, _| row.proto_ver.into()),
+        column("listener", Text, "Listener to which it connected", |row, _| (&row.listener).into()),
+        column("received_msgs", Number, "Messages received from the client", |row, _| row.received_msgs.into()),
+        column("enqueued_bytes", Number, "Size of its queue in bytes", |row, _| row.enqueued_bytes.into()),
+        column("epoch", Number, "Session version; the highest owns the client id", |row, _| row.epoch.into()),
         column("tenant", Text, "Tenant of the client", |row, _| {
-            row.details.tenant.as_deref().map_or(Value::LeftOut, optional_text)
+            row.tenant.as_deref().map_or(Value::LeftOut, optional_text)
         }),
         column("disconnect_reason", Text, "Why the last connection has ended", |row, _| {
-            row.details.disconnect_reason.as_ref().map_or(Value::LeftOut, Into::into)
+            row.disconnect_reason.as_ref().map_or(Value::LeftOut, Into::into)
         }),
     ],
-    shown: ["tenant"]
+    shown: &[
+        "clientid",
+        "username",
+        "peername",
+        "node",
+        "proto_ver",
+        "connected",
+        "subscriptions",
+        "inflight",
+        "delivered_msgs",
+        "enqueued_msgs",
+        "dropped_msgs",
+        "tenant",
+    ],
+    narrow: &["clientid", "node", "connected", "inflight", "enqueued_msgs", "dropped_msgs"],
+    key: |row| [&row.client_id, ""],
 };
 
 /// `sessions list`

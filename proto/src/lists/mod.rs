@@ -1,7 +1,6 @@
 //! The lists of brokerctl. `columns` declares each column once. brokerctl and the nodes derive the table header, the
 //! field in JSON and CSV, the help, `--filter` and `--sort` from it.
 
-pub(crate) mod client_row;
 pub(crate) mod columns;
 mod condition;
 mod filter;
@@ -62,5 +61,14 @@ impl<R> List<R> {
             let guess = guess.map(|known| format!("did you mean `{known}`? "));
             format!("no column is called `{name}`: {}there are {}", guess.unwrap_or_default(), names.join(", "))
         })
+    }
+}
+
+impl<R> List<R> {
+    /// Whether the nodes filter and sort this list. The others are short, so the caller does that.
+    #[must_use]
+    pub fn is_selected_by_nodes(&self) -> bool {
+        [AUDIT.name, BANS.name, CLIENTS.name, RETAINED.name, SESSIONS.name, SUBSCRIPTIONS.name, TOPICS.name]
+            .contains(&self.name)
     }
 }

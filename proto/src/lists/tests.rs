@@ -122,7 +122,6 @@ fn check<R: Default>(list: &List<R>) {
 #[test]
 fn every_list_is_well_formed() {
     check(&CLIENTS);
-    check(&crate::internal::CLIENT_ROWS);
     check(&SESSIONS);
     check(&SUBSCRIPTIONS);
     check(&TOPICS);

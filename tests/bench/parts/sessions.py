@@ -40,7 +40,7 @@ def reconnect(scale):
         begun, back = after_a_kill(cluster, words, lambda others: ["offline", "prepare", *words])
     yield f"{count:,} sessions of a killed node, in memory: all connected and subscribed elsewhere", f"{back:.2f} s", ""
     yield "their CONNECT: p50 / p99 / max", connects(begun), ""
-    yield from reconnect_to_sessions("disk, from the copy", {"persistence.backend": "disk", "persistence.copies": 1}, count, words)
+    yield from reconnect_to_sessions("disk, from the copy", {"persistence.backend": "disk", "persistence.replicas": 1}, count, words)
     if shutil.which("redis-server") is None:
         yield "the same with Redis", "no redis-server here", ""
         return

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use brokerd::access::Action;
-use brokerd::access::fuzz::{Rules, passwords as read_passwords};
+use brokerd_access::auth::Action;
+use brokerd_access::auth::fuzz::{Rules, passwords as read_passwords};
 use mqtt::topic;
 
 const IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 2, 3));
@@ -52,7 +52,7 @@ fn reference_allows(file: &str, client: &str, user: Option<&str>, name: &str) ->
             "all" => true,
             "client" => words.next()? == client,
             "user" => Some(words.next()?) == user,
-            _ => brokerd::config::Network::parse(words.next()?)?.contains(IP),
+            _ => brokerd_config::Network::parse(words.next()?)?.contains(IP),
         };
         let is_about = matches!(words.next()?, "publish" | "all");
         if concerns && is_about && words.any(|pattern| pattern_matches(pattern, allows, client, user, name)) {

@@ -1,6 +1,6 @@
 //! Fuzzes the configuration loader with a file, or with `--set` options and environment variables.
 
-use brokerd::config::{FileText, Sources, load};
+use brokerd_config::{FileText, Sources, load};
 
 const SECRET: &str = "sesame-open-sesame-Zq9";
 

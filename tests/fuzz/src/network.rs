@@ -1,7 +1,7 @@
 //! Fuzzes the layers below MQTT: the PROXY header, the HTTP upgrade request, and WebSocket frames.
 
-use brokerd::transport::fuzz;
-use brokerd::transport::proxy::{Header, parse};
+use brokerd_engine::transport::fuzz;
+use brokerd_engine::transport::proxy::{Header, parse};
 
 /// Maximum size of a PROXY v2 header. The parser never waits for more bytes.
 const MAX_HEADER: usize = 4096;

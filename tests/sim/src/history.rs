@@ -1,6 +1,6 @@
 //! A message history that records all messages of a story. At the end, it is checked like a subscriber.
 
-use brokerd::broker::Broker;
+use brokerd_node::broker::Broker;
 use guarantees::Exception;
 
 use crate::clock::{self, Millis};
@@ -22,7 +22,7 @@ pub(crate) struct Recorded {
 pub(crate) async fn read(broker: &Broker) -> Option<Recorded> {
     let status = broker.workers().local_histories().await.pop()?;
     let complete_since =
-        clock::now().saturating_sub(brokerd::time::wall_millis().saturating_sub(status.complete_since));
+        clock::now().saturating_sub(brokerd_base::time::wall_millis().saturating_sub(status.complete_since));
     let (history, mut messages, mut from) = (broker.workers().history(NAME), Vec::new(), 0);
     loop {
         let chunk = history.read(from..u64::MAX, false).await.ok()?;

@@ -26,7 +26,6 @@ mod random;
 mod seeds;
 mod sockets;
 mod story;
-mod upgrade;
 mod webhook;
 mod world;
 

@@ -11,7 +11,7 @@ use sim::{Outcome, StoryFamily};
 const USAGE: &str = "\
 usage: sim [THEME] SEED                   prints the story and its log; RUST_LOG filters it (default: info)
        sim [THEME] FIRST..END [THREADS]   prints one line for each seed that fails
-themes: faults (default), overlap, import, drain, offline, rejoin, shutdown, firewall, upgrade, partition, history,
+themes: faults (default), overlap, import, drain, offline, rejoin, shutdown, firewall, partition, history,
         outage, backlog, exclusive, operator, operator-unreplicated, operator-database, snapshot";
 /// A killed node does not free everything, so one process would run out of files after some 200 seeds of an operator.
 const SEEDS_PER_PROCESS: u64 = 100;

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd::broker::{Broker, Origin, StartOptions};
-use brokerd::config::{self, Config, Running, Sources};
+use brokerd_config::{self as config, Config, Running, Sources};
+use brokerd_node::broker::{Broker, Origin, StartOptions};
 use parking_lot::Mutex;
 use platform::simulation;
 use store::Store;
@@ -66,9 +66,7 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Sources
 
 /// What a process starts with.
 pub(crate) struct Setup {
-    pub(crate) config: Rc<Config>,
-    /// The node can reload only with this.
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Running,
     pub(crate) file: Arc<Mutex<Sources>>,
     pub(crate) database: Option<Arc<dyn store::Backend>>,
     pub(crate) checks_stop: Rc<Cell<bool>>,
@@ -211,16 +209,16 @@ impl Process {
     }
 }
 
-/// What `brokerd::program` does.
+/// What `brokerd_node::program` does.
 async fn serve(setup: Setup, control: &ProcessControl) -> Result<(), String> {
-    let Setup { config, running, file, database, checks_stop } = setup;
-    let config = &*config;
-    let origin = running.map(|running| Origin { running, read: Box::new(move || Ok(file.lock().clone())) });
+    let Setup { running, file, database, checks_stop } = setup;
+    let config = &running.config().clone();
+    let origin = Origin { running, read: Arc::new(move || Ok(file.lock().clone())) };
     let store = database.map(|backend| Arc::new(Store::remote(backend, <_>::default(), &Handle::current())));
-    let given = StartOptions { origin, store, memory: Some(Box::new(|| None)), ..StartOptions::default() };
+    let given = StartOptions { store, memory: Some(Box::new(|| None)), ..StartOptions::default() };
     let broker = tokio::select! {
         biased;
-        broker = Broker::start_with(config, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,
+        broker = Broker::start(origin, given, |_| {}) => broker.map_err(|error| format!("{error:#}"))?,
         () = control.terminate.cancelled() => return Ok(()),
     };
     let answer_checks = async {
@@ -252,7 +250,7 @@ async fn health(broker: &Broker, config: &Config, control: &ProcessControl) -> R
     let metrics = broker.status().figures().await;
     let value = |name| metrics.iter().find(|metric| metric.name == name).map(|metric| metric.value);
     control.unwritten.set(value("store.skipped").unwrap_or(0));
-    let replica = (config.persistence.copies > 0 && control.needs_replica.get()).then_some(("store.copies", 1));
+    let replica = (config.persistence.replicas > 0 && control.needs_replica.get()).then_some(("store.copies", 1));
     let queues = broker.cluster_address().map(|_| ("cluster.away.messages", 0));
     for (name, wanted) in replica.into_iter().chain(queues) {
         if value(name) != Some(wanted) {

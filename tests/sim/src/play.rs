@@ -54,11 +54,7 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
         play.world.network.enable_firewall();
     }
 
-    if story.theme == StoryFamily::Upgrade {
-        crate::upgrade::start_with_paxos(&mut play.world);
-    } else {
-        play.start_all(1000);
-    }
+    play.start_all(1000);
 
     if story.theme == StoryFamily::Partition {
         partition::play(&mut play, story);
@@ -68,7 +64,6 @@ pub(crate) fn play(story: &Story, root: &Path, mut random: Random) -> Observatio
         play.add_clients();
         if story.faults.iter().enumerate().all(|(number, fault)| play.run_fault(number, *fault)) {
             play.finish();
-            crate::upgrade::check_switched(&mut play.world);
         } else {
             // Without a recovery, a missing message may still be waiting.
             play.world.observed.subscriptions.values_mut().for_each(|subscription| subscription.confirmed_at = None);
@@ -143,9 +138,6 @@ impl StoryRunner {
             self.world.add_client(&format!("late{number}"), Role::Subscriber { is_often_offline: false });
         }
 
-        if self.theme == StoryFamily::Upgrade {
-            crate::upgrade::begin_raft_switch(&mut self.world, &mut self.random);
-        }
         tracing::warn!("fault: {fault}");
         let began = clock::now();
         let history_node = crate::history::node(&self.world);
@@ -182,8 +174,7 @@ impl StoryRunner {
             }
             StoryFamily::Outage => outage::endure(self, fault, fault.lasts - busy),
             StoryFamily::Overlap => self.pause_repeatedly(fault),
-            StoryFamily::Upgrade
-            | StoryFamily::History
+            StoryFamily::History
             | StoryFamily::Backlog
             | StoryFamily::Exclusive
             | StoryFamily::Operator
@@ -483,7 +474,7 @@ impl StoryRunner {
         }
         self.world.run_for(2000); // duplicates may still arrive
         self.wait(10_000, Guarantee::Response, unfinished);
-        if self.world.nodes[0].with_history.is_some() {
+        if !self.world.nodes[0].config().histories.is_empty() {
             self.wait(FINISH_TIMEOUT, Guarantee::SingleOwner, |world| {
                 (0..world.nodes.len()).for_each(|node| world.with_process(node, Process::request_health));
                 world.run_for(500);

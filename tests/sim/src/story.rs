@@ -19,8 +19,6 @@ pub enum StoryFamily {
     Drain,
     /// Sessions move while a store is offline, whose last messages have reached only some nodes.
     Offline,
-    /// Nodes are killed during the switch from Paxos to Raft.
-    Upgrade,
     /// An isolated node rejoins slowly, and TCP still delivers what was sent to it before.
     Rejoin,
     /// All nodes are stopped at about the same time. Stores go offline while messages are on their way.
@@ -47,13 +45,12 @@ pub enum StoryFamily {
 }
 
 impl StoryFamily {
-    pub const ALL: [(&str, Self); 18] = [
+    pub const ALL: [(&str, Self); 17] = [
         ("faults", Self::Faults),
         ("overlap", Self::Overlap),
         ("import", Self::Import),
         ("drain", Self::Drain),
         ("offline", Self::Offline),
-        ("upgrade", Self::Upgrade),
         ("rejoin", Self::Rejoin),
         ("shutdown", Self::Shutdown),
         ("firewall", Self::Firewall),
@@ -205,7 +202,6 @@ impl Story {
             StoryFamily::Import | StoryFamily::Drain => random.pick(&[3, 5]),
             StoryFamily::Offline => 5,
             StoryFamily::Rejoin => 3,
-            StoryFamily::Upgrade => random.pick(&[2, 3, 3, 5]),
             StoryFamily::Shutdown | StoryFamily::Partition => random.pick(&[3, 3, 5]),
         };
         let count = if matches!(
@@ -214,7 +210,6 @@ impl Story {
                 | StoryFamily::Rejoin
                 | StoryFamily::Import
                 | StoryFamily::Drain
-                | StoryFamily::Upgrade
         ) {
             1
         } else {
@@ -278,7 +273,6 @@ impl Fault {
                     ..any
                 }
             }
-            StoryFamily::Upgrade => crate::upgrade::fault(any, random),
             StoryFamily::Partition => crate::play::partition::fault(any, nodes, random),
             StoryFamily::Overlap => Self { kind: FaultKind::Stutter, lasts, ..any },
             StoryFamily::Shutdown => Self { kind: FaultKind::StopAll, lasts: 100 + any.lasts % 4000, ..any },

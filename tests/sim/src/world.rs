@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use brokerd::config::{Config, Running, Sources};
+use brokerd_config::{Config, Running, Sources};
 use guarantees::Guarantee;
 use parking_lot::Mutex;
 
@@ -48,9 +48,7 @@ pub(crate) struct World {
 pub(crate) struct Node {
     pub(crate) disk: Rc<RefCell<Disk>>,
     pub(crate) process: Option<Process>,
-    pub(crate) config: Rc<Config>,
-    /// The same configuration, if it has the section of a history, which `Config` cannot hold.
-    pub(crate) with_history: Option<Running>,
+    running: Running,
     /// What a reload reads.
     file: Arc<Mutex<Sources>>,
     pub(crate) directory: PathBuf,
@@ -59,10 +57,12 @@ pub(crate) struct Node {
 impl Node {
     /// Edits the configuration, for the next reload or start.
     pub(crate) fn configure(&mut self, sources: Sources) {
-        let running = load(&sources);
-        self.config = Rc::new(running.config().clone());
-        self.with_history = Some(running);
+        self.running = load(&sources);
         *self.file.lock() = sources;
+    }
+
+    pub(crate) const fn config(&self) -> &Config {
+        self.running.config()
     }
 
     fn listener(&self) -> PathBuf {
@@ -82,9 +82,8 @@ impl World {
             let directory = root.join(format!("n{}", node + 1));
             let sources = node::configure(node, story, &directory);
             let running = load(&sources);
-            let (config, with_history) = (Rc::new(running.config().clone()), story.has_history.then_some(running));
-            let disk = Rc::new(RefCell::new(Disk::new(config.node.data_dir.clone(), random.fork())));
-            Node { disk, process: None, config, with_history, file: Arc::new(Mutex::new(sources)), directory }
+            let disk = Rc::new(RefCell::new(Disk::new(running.config().node.data_dir.clone(), random.fork())));
+            Node { disk, process: None, running, file: Arc::new(Mutex::new(sources)), directory }
         };
         Self {
             nodes: (0..nodes).map(node).collect(),
@@ -114,10 +113,9 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) {
         tracing::info!("n{} starts", node + 1);
         self.network.switch_on(node);
-        let Node { disk, config, with_history, file, .. } = &self.nodes[node];
+        let Node { disk, running, file, .. } = &self.nodes[node];
         let setup = Setup {
-            config: config.clone(),
-            running: with_history.clone(),
+            running: running.clone(),
             file: file.clone(),
             database: self.database.clone(),
             checks_stop: self.checks_stops.clone(),

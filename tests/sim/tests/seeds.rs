@@ -144,10 +144,6 @@ fn batches_of_sessions_lose_nothing() {
     assert_guarantees(StoryFamily::Drain, 0..3);
 }
 
-#[test]
-fn switch_to_raft_survives_a_kill() {
-    assert_guarantees(StoryFamily::Upgrade, 0..3);
-}
 
 #[test]
 fn stop_of_all_nodes_loses_nothing() {

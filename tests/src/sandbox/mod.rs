@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use brokerd::broker::{Broker, StartOptions};
-use brokerd::config::{self, Config, Machine, Sources};
-use brokerd::worker::Workers;
+use brokerd_config::{self as config, Config, Machine, Sources};
+use brokerd_engine::worker::Workers;
+use brokerd_node::broker::{Broker, Origin, StartOptions};
 use tempfile::TempDir;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
@@ -71,7 +71,7 @@ impl Sandbox {
 
     async fn start_with_store(size: usize, settings: &[&str], store: Option<Arc<dyn store::Backend>>) -> Self {
         if let Ok(filter) = std::env::var("BROKERD_TEST_LOG") {
-            let _ = brokerd::telemetry::init(&filter, 0); // another test of this process may have done so
+            let _ = brokerd_base::telemetry::init(&filter, 0); // another test of this process may have done so
         }
         let settings = settings.iter().map(ToString::to_string).collect();
         let mut sandbox = Self { nodes: Vec::new(), links: Arc::default(), store, settings };
@@ -223,7 +223,7 @@ impl SandboxNode {
         store_link: Option<Arc<StoreLink>>,
         directory: TempDir,
     ) -> Self {
-        let config = configuration(number, directory.path(), relay.address(), seeds, settings);
+        let origin = configuration(number, directory.path(), relay.address(), seeds, settings);
         let (addresses_tx, addresses) = oneshot::channel();
         let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
         let stopping = stop.clone();
@@ -235,7 +235,7 @@ impl SandboxNode {
                 let here = Handle::current();
                 let store = backend.map(|line| Arc::new(store::Store::remote(line, store::Settings::default(), &here)));
                 let given = StartOptions { store, ..StartOptions::default() };
-                let started = Broker::start_with(&config, given, |broker| upstream.set(broker.cluster_address()));
+                let started = Broker::start(origin, given, |broker| upstream.set(broker.cluster_address()));
                 let broker = started.await.unwrap_or_else(|error| panic!("node {number}: {error:#}"));
                 let address = broker.listeners().iter().find_map(|listener| listener.address()).unwrap();
                 let _ = addresses_tx.send((address, broker.workers().clone()));
@@ -289,7 +289,7 @@ fn configuration(
     advertise: SocketAddr,
     seeds: &[SocketAddr],
     settings: &[String],
-) -> Config {
+) -> Origin {
     let own = [
         format!("node.data_dir={}", directory.join("data").display()),
         "node.workers=2".into(),
@@ -310,5 +310,5 @@ fn configuration(
         environment: std::env::vars_os().filter(|(name, _)| name == "BROKERD_PERSISTENCE__BACKEND").collect(),
         ..Sources::default()
     };
-    config::load(&sources).unwrap_or_else(|problems| panic!("{problems:?}"))
+    Origin::fixed(sources).unwrap_or_else(|problems| panic!("{problems:?}"))
 }

@@ -46,7 +46,7 @@ impl StoryRunner {
     pub async fn open(nodes: usize, setup: ClusterSetup) -> Self {
         let backend = setup.replica_backend.map(|backend| format!("persistence.backend={backend}"));
         let replica_backend =
-            backend.iter().flat_map(|backend| [backend.as_str(), "persistence.copies=1", "mqtt.connect_timeout=3s"]);
+            backend.iter().flat_map(|backend| [backend.as_str(), "persistence.replicas=1", "mqtt.connect_timeout=3s"]);
         let presence = setup.has_presence.then_some("mqtt.presence=true");
         let settings: Vec<&str> = SETTINGS.iter().copied().chain(replica_backend).chain(presence).collect();
         Self { sandbox: Sandbox::start_with(nodes, &settings).await }

@@ -48,7 +48,7 @@ listeners stop tcp:nosuch
 log set-level info --node nosuch
 node drain --node nosuch
 node drain --to nosuch
-node log-level debug --room nosuch
+node log-level debug --module nosuch
 node log-level off --client nosuch
 node status --node nosuch
 rebalance plan --nodes n1,nosuch

@@ -62,7 +62,7 @@ async fn tables_fit_without_cutting_timestamps() {
         format!("users add ann --group {long} --label {long}"),
         format!("authz rules client {long} {}", rules.path().display()),
         format!("banned add user {long} --for 1h --reason {long}"),
-        format!("admins add ci --role viewer --ends 1d --label {long}"),
+        format!("admins add ci --role viewer --expires 1d --label {long}"),
         format!("trace start client {long}"),
     ] {
         cluster.nodes[0].ctl().run(&line.split(' ').collect::<Vec<_>>()).await.ok();

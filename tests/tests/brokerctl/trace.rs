@@ -130,7 +130,7 @@ async fn log_level_rises_per_client_and_module() {
     })
     .await;
     assert!(!node.log().contains("two"), "{}", node.log());
-    let raised = node.ctl().run(&["node", "log-level", "debug", "--room", "clients", "--for", "1s"]).await.ok();
+    let raised = node.ctl().run(&["node", "log-level", "debug", "--module", "clients", "--for", "1s"]).await.ok();
     assert!(raised["n1"]["filter"].as_str().unwrap().contains("brokerd::clients=debug"), "{raised}");
     Raw::connect(node.mqtt(), &two).await.disconnect().await;
     eventually(MAX_WAIT, "who comes and goes", async || {
@@ -144,7 +144,7 @@ async fn log_level_rises_per_client_and_module() {
         if now["n1"]["filter"].as_str().unwrap().contains("clients") { Err(now.to_string()) } else { Ok(()) }
     })
     .await;
-    let wrong = node.ctl().run(&["node", "log-level", "debug", "--room", "clutser"]).await;
+    let wrong = node.ctl().run(&["node", "log-level", "debug", "--module", "clutser"]).await;
     assert_eq!(wrong.code, 4, "{}", wrong.stderr);
     assert!(wrong.stderr.contains("there is no module `clutser`"), "{}", wrong.stderr);
 }

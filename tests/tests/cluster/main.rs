@@ -26,4 +26,3 @@ mod secrets;
 mod stale_wills;
 mod tenant_limits;
 mod tickets;
-mod versions;

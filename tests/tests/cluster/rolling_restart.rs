@@ -152,7 +152,7 @@ async fn rolling_restart_delays_no_publisher() {
 
 async fn check_rolling_restart(backend: &str, copies: &str) {
     let roomy = |options: tests::node::NodeOptions| {
-        let options = options.set("persistence.backend", backend).set("persistence.copies", copies);
+        let options = options.set("persistence.backend", backend).set("persistence.replicas", copies);
         options.set("persistence.queue_depth", "1000000")
     };
     let mut cluster = Cluster::start_with(3, roomy).await;

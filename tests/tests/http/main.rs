@@ -53,7 +53,7 @@ impl Logins {
 
     fn enable_http(&self, options: NodeOptions) -> NodeOptions {
         let text = |path: PathBuf| path.display().to_string();
-        let options = options.set("http.listen", "127.0.0.1:0").set("http.people_file", &text(self.people.passwords()));
+        let options = options.set("http.listen", "127.0.0.1:0").set("http.users_file", &text(self.people.passwords()));
         let options = options.set("http.api_key_file", &text(self.keys.path().into()));
         options.set("http.roles", "['anna:administrator', 'bob:viewer']")
     }

@@ -138,7 +138,7 @@ fn link_that_carries_only_datagrams_is_closed() {
 #[test]
 fn isolated_node_refuses_messages_and_its_sessions_fail_over() {
     with_hosts(3, async |network| {
-        let making = ClusterOptions::default().set("persistence.backend", "disk").set("persistence.copies", "1");
+        let making = ClusterOptions::default().set("persistence.backend", "disk").set("persistence.replicas", "1");
         let cluster = NetnsCluster::start(network, making).await;
         let mover = Connect::v5("mover").persistent();
         let mut client = Raw::connect(cluster.nodes[0].mqtt(), &mover).await;

@@ -157,7 +157,7 @@ fn keys_that_take_a_zero() -> Vec<(String, &'static str)> {
         let key = format!("{section}.{key}");
         let takes = |value: &str| {
             let set = vec![format!("{key}={value}"), "node.name=n1".into(), "node.data_dir=/tmp".into()];
-            brokerd::config::load(&brokerd::config::Sources { set, ..Default::default() }).is_ok()
+            brokerd_config::load(&brokerd_config::Sources { set, ..Default::default() }).is_ok()
         };
         let zero = ["0", "0s"].into_iter().find(|zero| takes(zero) && !takes("a word"));
         found.extend(zero.map(|zero| (key.clone(), zero)));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use brokerd::broker::StartOptions;
+use brokerd_node::broker::StartOptions;
 use tests::clock::Clock;
 use tests::cluster::metric;
 use tests::ctl::Ctl;

@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use brokerd::access::{Conversation, Mechanism, Principal, Step};
-use brokerd::broker::StartOptions;
+use brokerd_access::auth::{Conversation, Mechanism, Principal, Step};
+use brokerd_node::broker::StartOptions;
 use tests::in_process::InProcessNode;
 use tests::packet::{self, Connect, DISCONNECT, PublishOut, Version, auth};
 use tests::raw::Raw;

@@ -60,7 +60,7 @@ async fn disk_session_follows_its_client() {
 /// The client starts a new session elsewhere while the node is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returned_node_merges_only_outdated_sessions() {
-    let without_copies = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.copies", "0");
+    let without_copies = |node: NodeOptions| node.set("persistence.backend", "disk").set("persistence.replicas", "0");
     let mut cluster = Cluster::start_with(2, without_copies).await;
     for name in ["panel", "lamp"] {
         let (mut client, _) = connect(&cluster, 1, Connect::v5(name)).await;

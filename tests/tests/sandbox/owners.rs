@@ -99,7 +99,7 @@ async fn registrar_that_died_a_moment_ago_loses_no_session() {
     assert_eq!(present.iter().filter(|is_present| **is_present).count(), 20, "{present:?}");
 }
 
-pub(crate) const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.copies=1"];
+pub(crate) const ON_DISK: &[&str] = &["persistence.backend=disk", "persistence.replicas=1"];
 
 pub(crate) async fn wait_for_replicas(sandbox: &Sandbox) {
     eventually(MAX_WAIT * 3, "each node has a replica", async || {

@@ -24,7 +24,7 @@ pub(crate) async fn wait_for_member_state(sandbox: &Sandbox, node: usize, peer: 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn isolated_node_refuses_messages_until_all_its_links_are_back() {
-    let sandbox = Sandbox::start_with(3, &["persistence.copies=1"]).await;
+    let sandbox = Sandbox::start_with(3, &["persistence.replicas=1"]).await;
     let mut device = sandbox.new_session(1, "device").await;
     device.subscribe("orders", 1).await;
     sandbox.isolate(0);

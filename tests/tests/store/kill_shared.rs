@@ -15,7 +15,7 @@ const NODES: usize = 3;
 
 fn node(server: &StoreServer, node: NodeOptions) -> NodeOptions {
     let copies = if server.is_shared() { "0" } else { "1" };
-    let node = server.options(node).set("cluster.down_after", "1s").set("persistence.copies", copies);
+    let node = server.options(node).set("cluster.down_after", "1s").set("persistence.replicas", copies);
     node.set("persistence.queue_depth", "1000000").set("persistence.queue_bytes", "1000000000")
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn start(copies: &str) -> Cluster {
 
 pub(super) async fn start_with_down_after(copies: &str, down_after: &str) -> Cluster {
     let adjust = |node: tests::node::NodeOptions| {
-        let node = node.set("persistence.backend", "disk").set("persistence.copies", copies);
+        let node = node.set("persistence.backend", "disk").set("persistence.replicas", copies);
         node.set("cluster.down_after", down_after)
     };
     let cluster = Cluster::start_with(3, adjust).await;
@@ -197,7 +197,7 @@ async fn group_gets_jobs_of_dead_member() {
 async fn nodes_without_replicas_delay_no_publisher() {
     let adjust = |node: tests::node::NodeOptions| {
         let copies = if node.name == "n1" { "1" } else { "0" };
-        node.set("persistence.backend", "memory").set("persistence.copies", copies)
+        node.set("persistence.backend", "memory").set("persistence.replicas", copies)
     };
     let mut cluster = Cluster::start_with(3, adjust).await;
     let mut first = Raw::connect(cluster.nodes[1].mqtt(), &Connect::v5("first")).await;

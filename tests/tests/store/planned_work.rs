@@ -272,7 +272,7 @@ async fn session_from_the_password_file_survives_a_deleted_namesake() {
 #[tokio::test]
 async fn no_client_has_the_id_of_a_superseded_session() {
     let node = Node::start(NodeOptions::single("n1")).await;
-    let superseded = store::internal::superseded_id("device", 7);
+    let superseded = store::superseded_id("device", 7);
     assert_eq!(Raw::try_connect(node.mqtt(), &Connect::v5(&superseded)).await.1.code, 0x87);
     let similar = "$superseded/0123456789abcdef/device";
     assert_eq!(Raw::try_connect(node.mqtt(), &Connect::v5(similar)).await.1.code, 0);
@@ -379,17 +379,4 @@ async fn other_backend_refuses_a_directory_with_sessions() {
     node.options_mut().settings.pop();
     node.restart().await;
     assert_eq!(resume(&node, "device").await.receive().await.text(), "0");
-}
-
-/// Versions before 0.4.0 start only if they can read `calendar`.
-#[tokio::test]
-async fn only_an_orderly_stop_allows_a_rollback() {
-    let mut node = Node::start(on_disk(NodeOptions::single("n1"))).await;
-    let calendar = node.data_dir().join("calendar");
-    node.kill9();
-    assert!(calendar.is_dir());
-    node.restart().await;
-    assert!(!node.log().contains("does not recognize"));
-    node.terminate().await;
-    assert!(calendar.is_file() && !calendar.with_extension("brokerd").exists());
 }

@@ -3,8 +3,7 @@
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{Backlog, Disconnected, ListQuestion};
-use proto::lists::Rows;
+use proto::admin::{Backlog, Disconnected};
 use serde_json::json;
 
 use super::owner::no_client;
@@ -33,7 +32,7 @@ pub(super) async fn disconnect(session: &mut CommandContext<'_>, client_id: &str
     let document =
         json!({ "clientid": client_id, "disconnected": was_connected, "session_kept": has_session, "node": node });
     session.print(&document, &line)?;
-    gathered.take_refusals(); // nodes of an earlier version, which do not have the client
+    gathered.take_refusals(); // the client is on another node
     gathered.ensure_complete()
 }
 
@@ -74,14 +73,9 @@ pub(crate) async fn end_session(
         return api.ask_all(QueryScope::Cluster, always).await;
     }
     let mut gathered = api.ask_all(QueryScope::Cluster, if_empty).await?;
-    // A node of an earlier version cannot count and delete in one step.
     for node in gathered.take_refusals() {
-        let answer = match count_on_old_node(&mut api, &node, ending, client_id).await? {
-            None => continue,
-            Some(backlog) if count(&backlog) > 0 => Answer::Backlog(backlog),
-            Some(_) => api.ask_one(&node, always.clone()).await?,
-        };
-        gathered.answers.push((node, answer));
+        let doubt = "the node cannot count them".to_owned();
+        gathered.answers.push((node, Answer::Backlog(Backlog { doubt, ..Backlog::default() })));
     }
     let is_ended = gathered.answers.iter().any(|(_, answer)| match answer {
         Answer::Kicked(is_found) => *is_found,
@@ -104,25 +98,6 @@ pub(crate) async fn end_session(
     }
     confirm(session, &losses)?;
     api.ask_all_with_new_timeout(QueryScope::Cluster, always).await
-}
-
-/// `None` if the node has no such session.
-async fn count_on_old_node(
-    api: &mut Api,
-    node: &str,
-    ending: Ending,
-    client_id: &str,
-) -> Result<Option<Backlog>, Failure> {
-    let mut find = async |client_id: String| {
-        let question = Question::Clients(ListQuestion { only: Some(client_id), ..ListQuestion::default() });
-        Ok::<_, Failure>(proto::admin::Client::of(api.ask_one(node, question).await?).pop())
-    };
-    let Some(client) = find(client_id.to_owned()).await? else { return Ok(None) };
-    let mut backlog = Backlog { queued: client.enqueued_msgs, in_flight: client.inflight, ..Backlog::default() };
-    if ending == Ending::Deletion && client_id.starts_with("$bridge/") {
-        backlog.rejected = find(format!("{client_id}/rejected")).await?.map_or(0, |it| it.enqueued_msgs + it.inflight);
-    }
-    Ok(Some(backlog))
 }
 
 pub(crate) const fn count(backlog: &Backlog) -> u64 {

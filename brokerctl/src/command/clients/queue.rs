@@ -86,8 +86,12 @@ impl List {
     pub(super) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         let limit = session.global.limit.or(session.is_terminal.then_some(TERMINAL_ROWS));
         let limit = limit.filter(|rows| *rows > 0).unwrap_or(u64::MAX);
-        let mut first = QueryQueuePage::default();
-        (first.client_id, first.in_flight, first.with_payloads) = (self.client_id.clone(), true, self.payload);
+        let first = QueryQueuePage {
+            client_id: self.client_id.clone(),
+            in_flight: true,
+            with_payloads: self.payload,
+            ..QueryQueuePage::default()
+        };
         let mut pages = Pages { owner: Owner::find(session, &self.client_id).await?, next: Some(first), left: limit };
         match session.global.output {
             Format::Json => self.print_json(session, &mut pages).await?,

@@ -6,12 +6,12 @@ use std::io::Write;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryClientEvents, QueryClientSession, QueryRefusal};
-use proto::internal::{CLIENT_ROWS, ClientRow};
+use proto::lists::CLIENTS;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::events;
 use super::owner::{find_owner, no_client};
-use super::{details, events};
 use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
@@ -37,18 +37,16 @@ pub(super) async fn run(session: &mut CommandContext<'_>, client_id: &str) -> Re
         events.iter().try_for_each(|events| print_without_session(session, client_id, events))?;
         return Err(gathered.not_found(no_client(client_id)));
     };
-    let mut client = ClientRow::from(client);
-    details::complete(&mut api, &node, std::slice::from_mut(&mut client), None).await?;
     let refusals = match api.query(Some(node.clone()), Question::Refusals(client_id.to_owned())).await? {
         Some(Answer::Refusals(refusals)) if !session.global.csv => refusals.rows,
         _ => Vec::new(),
     };
     if session.global.output == Format::Json {
-        let columns: Vec<_> = CLIENT_ROWS.columns.iter().collect();
+        let columns: Vec<_> = CLIENTS.columns.iter().collect();
         let client = lists::RowJson { columns: &columns, node: &node, row: &client };
         json(session.out, &ClientJson { client, further: further_fields(events.as_ref(), &refusals) })?;
     } else {
-        lists::show(session, &CLIENT_ROWS, &node, &client)?;
+        lists::show(session, &CLIENTS, &node, &client)?;
         events.iter().try_for_each(|events| print_story(session.out, client_id, events))?;
         print_refusals(session.out, &refusals)?;
     }

@@ -1,13 +1,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use proto::admin::Client;
-use proto::internal::ClientRow;
 
 use super::*;
 use crate::lists::{render, render_one};
 
-fn rows() -> [(&'static str, ClientRow); 2] {
+fn rows() -> [(&'static str, Client); 2] {
     let pump = Client {
+        tenant: None,
+        disconnect_reason: None,
         client_id: "pump".into(),
         username: Some("ada".into()),
         peername: "127.0.0.1:59441".into(),
@@ -40,8 +41,7 @@ fn rows() -> [(&'static str, ClientRow); 2] {
         disconnected_at: 1_684_736_436_000,
         ..pump.clone()
     };
-    let mut pump = ClientRow::from(pump);
-    pump.details.tenant = Some("acme".into());
+    let pump = Client { tenant: Some("acme".into()), ..pump };
     [("n1", pump), ("n2", away.into())]
 }
 
@@ -52,7 +52,7 @@ CLIENTID         USERNAME   PEERNAME         NODE  PROTO_VER  CONNECTED  SUBSCRI
 pump             ada        127.0.0.1:59441  n1    5          true       1              2         4530            4              5             acme
 valve\\u{1b}[31m  undefined  127.0.0.1:59441  n2    4          false      1              2         4530            4              5             -
 ";
-    assert_eq!(render(&CLIENT_ROWS, &rows(), "table"), expected);
+    assert_eq!(render(&CLIENTS, &rows(), "table"), expected);
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn json_list_keeps_emqx_ctl_key_order() {
 {"clientid":"valve\u001b[31m","username":null,"peername":"127.0.0.1:59441","clean_start":true,"keepalive":60,"session_expiry_interval":7200,"subscriptions":1,"inflight":2,"awaiting_rel":3,"delivered_msgs":4530,"enqueued_msgs":4,"dropped_msgs":5,"connected":false,"created_at":1684736435155,"connected_at":1684736435155,"disconnected_at":1684736436000,"node":"n2","proto_ver":4,"listener":"tcp:default","received_msgs":6,"enqueued_bytes":400,"epoch":9}
 ]
 "#;
-    assert_eq!(render(&CLIENT_ROWS, &rows(), "json"), expected);
-    assert_eq!(render(&CLIENT_ROWS, &[], "json"), "[]\n");
+    assert_eq!(render(&CLIENTS, &rows(), "json"), expected);
+    assert_eq!(render(&CLIENTS, &[], "json"), "[]\n");
 }
 
 #[test]
@@ -93,14 +93,14 @@ received_msgs           : 6
 enqueued_bytes          : 400
 epoch                   : 9
 ";
-    assert_eq!(render_one(&CLIENT_ROWS, (node, &away), "table"), expected);
+    assert_eq!(render_one(&CLIENTS, (node, &away), "table"), expected);
 }
 
 #[test]
 fn show_in_json_is_one_object_with_the_fields_of_the_table() {
     let [_, (node, away)] = rows();
-    let object: serde_json::Value = serde_json::from_str(&render_one(&CLIENT_ROWS, (node, &away), "json")).unwrap();
-    let table = render_one(&CLIENT_ROWS, (node, &away), "table");
+    let object: serde_json::Value = serde_json::from_str(&render_one(&CLIENTS, (node, &away), "json")).unwrap();
+    let table = render_one(&CLIENTS, (node, &away), "table");
     let names: Vec<_> = table.lines().filter_map(|line| Some(line.split_once(" :")?.0.trim())).collect();
     assert_eq!(object.as_object().unwrap().len(), names.len());
     for name in names {

@@ -131,9 +131,14 @@ async fn send(
     let mut is_confirmed = flags.yes;
     let mut losses = Vec::new();
     loop {
-        let mut change = QueryConfigChange::default();
-        (change.edits, change.is_dry_run, change.is_confirmed) = (edits.to_vec(), is_dry_run, is_confirmed);
-        (change.allows_hidden, change.is_forced) = (flags.hidden, flags.is_forced);
+        let change = QueryConfigChange {
+            edits: edits.to_vec(),
+            is_dry_run,
+            is_confirmed,
+            allows_hidden: flags.hidden,
+            is_forced: flags.is_forced,
+            ..QueryConfigChange::default()
+        };
         let Answer::ConfigChange(mut changed) = ask(api, None, Question::ConfigChange(change)).await? else {
             return Err(Failure::unexpected());
         };

@@ -20,8 +20,7 @@ pub(super) async fn fetch(
     section: &str,
     with_versions: bool,
 ) -> Result<Vec<QueryUnit>, Failure> {
-    let mut asked = QueryUnitPage::default();
-    (asked.section, asked.with_versions) = (section.to_owned(), with_versions);
+    let mut asked = QueryUnitPage { section: section.to_owned(), with_versions, ..QueryUnitPage::default() };
     let mut units = Vec::new();
     loop {
         let question = Question::Units(asked.clone());

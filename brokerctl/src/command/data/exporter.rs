@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ExportQuestion, Member, Nothing, Piece, Silent};
-use proto::internal::{RECORDING_METRIC, RecordingStep};
+use proto::job_recording::{RECORDING_METRIC, RecordingStep};
 
 use crate::api::{Api, QueryScope};
 use crate::args::GlobalArgs;
@@ -21,8 +21,6 @@ const VERSION: u32 = 2;
 const MAX_ROUNDS: usize = 100;
 /// A busy node must not fail a backup.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The counter of sessions that moved to a node.
-const MOVED_IN_METRIC: &str = "session.followed";
 /// A pass is repeated if a node has lost its recording of moving jobs. Each pass adds the size of all data to the archive.
 const MAX_PASSES: usize = 3;
 /// Nodes end a recording after ten times as long.
@@ -45,12 +43,10 @@ pub(super) struct Exporter<'a> {
     err: &'a mut dyn Write,
     bytes: u64,
     parts: u32,
-    /// By node: the position up to which it was read. Empty for nodes of earlier versions.
+    /// By node: the position up to which it was read.
     cursors: BTreeMap<String, Vec<u8>>,
     /// The nodes read in the last round.
     nodes: Vec<String>,
-    /// The number of parts, if only nodes of earlier versions write the archive. They need it in advance.
-    expected_parts: u32,
     recording: Recording,
 }
 
@@ -88,18 +84,7 @@ struct PartProgress {
 impl<'a> Exporter<'a> {
     pub(super) fn new(global: &'a GlobalArgs, skip_down: bool, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
         let (cursors, nodes) = (BTreeMap::new(), Vec::new());
-        Self {
-            global,
-            skip_down,
-            out,
-            err,
-            bytes: 0,
-            parts: 0,
-            cursors,
-            nodes,
-            expected_parts: 0,
-            recording: Recording::new(),
-        }
+        Self { global, skip_down, out, err, bytes: 0, parts: 0, cursors, nodes, recording: Recording::new() }
     }
 
     pub(super) async fn run(mut self) -> Result<ExportSummary, Failure> {
@@ -297,11 +282,10 @@ impl<'a> Exporter<'a> {
 
     /// Reads all nodes, then whatever moved to them meanwhile, until no session moves between two rounds.
     async fn read_until_settled(&mut self) -> Result<(), Failure> {
-        let came = self.counts(MOVED_IN_METRIC).await?;
         for look in 0..MAX_ROUNDS {
             let nodes = self.live_members(look == 0).await?;
             if self.read_round(&nodes).await? {
-                return self.check_older_nodes(&came).await;
+                return Ok(());
             }
         }
         Err(Failure::Failed("sessions move between nodes faster than they can be read: try again later".into()))
@@ -311,16 +295,10 @@ impl<'a> Exporter<'a> {
     async fn read_round(&mut self, nodes: &[String]) -> Result<bool, Failure> {
         let mut is_settled = true;
         nodes.clone_into(&mut self.nodes);
-        if self.expected_parts == 0 {
-            self.expected_parts = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
-        }
         for node in nodes {
             let known = self.cursors.get(node).cloned();
-            if known.as_ref().is_some_and(Vec::is_empty) {
-                continue; // an earlier version
-            }
             let (is_new, since) = (known.is_none(), known.unwrap_or_default());
-            let question = ExportQuestion { parts: self.expected_parts, since, ..ExportQuestion::default() };
+            let question = ExportQuestion { since, ..ExportQuestion::default() };
             let part = self.write_part(node, question, true).await?;
             is_settled &= !is_new && !part.is_unsettled;
             self.cursors.insert(node.clone(), part.cursor);
@@ -342,33 +320,9 @@ impl<'a> Exporter<'a> {
         Ok(gathered.answers.iter().filter_map(|(node, answer)| Some((node.clone(), count(answer)?))).collect())
     }
 
-    /// Nodes of earlier versions report how many sessions moved to them, but not which.
-    async fn check_older_nodes(&self, before: &BTreeMap<String, u64>) -> Result<(), Failure> {
-        let older: Vec<_> = self.cursors.iter().filter(|(_, mark)| mark.is_empty()).map(|(node, _)| node).collect();
-        if older.is_empty() {
-            return Ok(());
-        }
-        if older.len() == self.cursors.len() && self.parts != self.expected_parts {
-            return Err(Failure::Failed("a node joined during the export: try again".into()));
-        }
-        let now = self.counts(MOVED_IN_METRIC).await?;
-        match older.into_iter().find(|node| before.get(*node) != now.get(*node)) {
-            None => Ok(()),
-            Some(node) => Err(Failure::Failed(format!(
-                "sessions moved to `{node}` during the export, and its old version does not report which: try again \
-                 when no node is draining, or update the node"
-            ))),
-        }
-    }
-
     /// Writes the last part: the table of identities, which all nodes share.
     async fn write_identities(&mut self) -> Result<(), Failure> {
-        let is_older = |node: &String| self.cursors.get(node).is_none_or(Vec::is_empty);
-        let mut nodes: Vec<String> = self.nodes.iter().filter(|node| !is_older(node)).cloned().collect();
-        if nodes.is_empty() {
-            let lacks = "the archive lacks users, groups, rules, bans and administrators: the nodes run an old version";
-            return Ok(writeln!(self.err, "{lacks}")?);
-        }
+        let mut nodes = self.nodes.clone();
         while let Some(node) = nodes.pop() {
             let question = ExportQuestion { identities: true, ..ExportQuestion::default() };
             if !self.write_part(&node, question, nodes.is_empty()).await?.lacks_data {

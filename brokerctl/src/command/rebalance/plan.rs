@@ -162,8 +162,7 @@ mod tests {
         (name.into(), sight)
     }
     fn reports(nodes: &[(String, Sight)]) -> NodeReports {
-        let mut sights = NodeReports::default();
-        sights.nodes = nodes.to_vec();
+        let sights = NodeReports { nodes: nodes.to_vec(), ..NodeReports::default() };
         sights
     }
     fn moves_by(thresholds: &Thresholds, nodes: &[(String, Sight)]) -> Vec<(String, String, u64)> {

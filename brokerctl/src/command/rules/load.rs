@@ -69,8 +69,7 @@ impl RuleLoad {
 
     pub(crate) fn changes(&self) -> impl Iterator<Item = QueryKeyChange> {
         self.0.iter().map(|(order, old, new)| {
-            let mut row = QueryKeyChange::default();
-            row.unit = format!("rules.{}", order.id);
+            let mut row = QueryKeyChange { unit: format!("rules.{}", order.id), ..QueryKeyChange::default() };
             row.key.clone_from(&row.unit);
             row.old = old.as_deref().map(|sql| Value::from(sql).to_string()).unwrap_or_default();
             row.new = Value::from(new.as_str()).to_string();

@@ -4,7 +4,6 @@
 use std::io::Write;
 use std::time::Duration;
 
-use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Member, NodeInfo, Nothing, Sight, Silent};
 use serde::Serialize;
@@ -66,10 +65,7 @@ impl Health {
             }
         };
         let silent = gathered.unresponsive_nodes().to_vec();
-        let mut sights = gathered.into_node_reports();
-        if sights.iter().any(|(_, sight)| sight.alarms.is_none()) {
-            fetch_legacy_alarms(api, &mut sights).await;
-        }
+        let sights = gathered.into_node_reports();
         let own = sights.iter().find(|(name, _)| *name == info.name);
         let mut members = own.map(|(_, sight)| sight.members.clone()).unwrap_or_default();
         members.retain(|member| !api.has_target_node() || member.is_self);
@@ -127,19 +123,6 @@ impl Health {
 
 pub(crate) const fn uptime(info: &NodeInfo) -> u64 {
     info.now.saturating_sub(info.started_at) / 1000
-}
-
-/// Older nodes report alarms only when asked for them.
-async fn fetch_legacy_alarms(api: &mut Api, sights: &mut [(String, Sight)]) {
-    let Ok(gathered) = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Alarms(Nothing {})).await else {
-        return;
-    };
-    for (node, answer) in gathered.answers {
-        let sight = sights.iter_mut().find(|(name, _)| *name == node);
-        if let (Some((_, sight)), Answer::Alarms(alarms)) = (sight, answer) {
-            sight.alarms = Some(alarms);
-        }
-    }
 }
 
 impl NodeRow {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::admin::{Alarm, Sight, Silent};
+use proto::admin::{Sight, Silent};
 use serde::Serialize;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -22,11 +22,6 @@ pub(crate) struct Problem {
     pub(crate) remedy: String,
 }
 
-/// Older nodes do not report a severity.
-fn severity(alarm: &Alarm) -> &str {
-    if alarm.severity.is_empty() { "warning" } else { &alarm.severity }
-}
-
 /// Prefixes the suggested command with the nodes on which to run it. brokerctl commands run anywhere.
 pub(crate) fn suggested_command(next: &str, nodes: &[String]) -> String {
     if next.starts_with("brokerctl") || nodes.is_empty() {
@@ -42,7 +37,7 @@ pub(crate) fn problems(sights: &[(String, Sight)], silent: &[Silent], now: u64) 
     for (node, alarm) in all.flat_map(|(node, alarms)| alarms.rows.iter().map(move |alarm| (node, alarm))) {
         let key = (alarm.name.clone(), alarm.subject.clone(), alarm.next.clone());
         let trouble = troubles.entry(key).or_insert_with(|| Problem {
-            severity: severity(alarm).to_owned(),
+            severity: alarm.severity.clone(),
             name: alarm.name.clone(),
             subject: alarm.subject.clone(),
             what: alarm.what.clone(),
@@ -75,6 +70,8 @@ pub(crate) fn problems(sights: &[(String, Sight)], silent: &[Silent], now: u64) 
 #[cfg(test)]
 mod tests {
     use proto::admin::Alarms;
+
+    use proto::admin::Alarm;
 
     use super::*;
 

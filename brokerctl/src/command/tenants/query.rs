@@ -17,7 +17,7 @@ pub(super) async fn page(api: &mut Api, asked: QueryTenantPage) -> Result<QueryT
 
 /// Whether any node that answers knows this tenant.
 pub(crate) async fn exists(api: &mut Api, name: &str) -> bool {
-    let mut asked = QueryTenantPage::default();
-    (asked.name, asked.whole_cluster) = (name.to_owned(), !api.has_target_node());
+    let asked =
+        QueryTenantPage { name: name.to_owned(), whole_cluster: !api.has_target_node(), ..QueryTenantPage::default() };
     page(api, asked).await.is_ok_and(|found| !found.rows.is_empty())
 }

@@ -29,7 +29,6 @@ impl Sample {
             api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Sight(Nothing {})).await?.into_node_reports();
         let at = Instant::now();
         let counters = api.ask_all_with_new_timeout(QueryScope::Cluster, Question::Metrics(Nothing {})).await?.answers;
-        // Older nodes do not know this question. Their clients are missing.
         let clients =
             api.ask_all_with_new_timeout(QueryScope::Cluster, Question::TopClients(TOP_CLIENTS)).await?.answers;
         let numbers = |(node, answer)| match answer {

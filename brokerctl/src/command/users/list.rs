@@ -21,10 +21,10 @@ pub(crate) struct List {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) group: String,
     /// Show only users that have not used their newest secret or password yet
-    #[arg(long = "never-used", alias = "not-adopted")]
+    #[arg(long = "never-used")]
     pub(super) not_adopted: bool,
     /// Show only users with a secret or password that expires within this time
-    #[arg(long = "expires-within", alias = "ends-within", value_name = "TIME", value_parser = lasting)]
+    #[arg(long = "expires-within", value_name = "TIME", value_parser = lasting)]
     pub(super) ends_within: Option<Duration>,
     /// Show the users of this tenant, instead of those without a tenant
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -37,7 +37,7 @@ struct User<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     tenant: &'a str,
     disabled: bool,
-    /// No rule applies to the user, who may therefore do everything. Earlier versions created such users.
+    /// No rule applies to the user, who may therefore do everything. See `auth.unrestricted_users`.
     unrestricted: bool,
     label: &'a str,
     groups: &'a [String],

@@ -2,7 +2,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use brokerd::cluster::RequestHandler as _;
+use brokerd_cluster::RequestHandler as _;
 use prost::Message;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;

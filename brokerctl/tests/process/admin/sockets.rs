@@ -2,9 +2,9 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::sync::Arc;
 
-use brokerd::admin::{Admin, AdminParts, StartError};
-use brokerd::config::Endpoint;
-use brokerd::metrics::Metrics;
+use brokerd_admin::grpc::{Admin, AdminParts, StartError};
+use brokerd_base::metrics::Metrics;
+use brokerd_config::Endpoint;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -22,7 +22,7 @@ async fn try_serve(dir: &Path, listen: Endpoint) -> Result<Admin, StartError> {
         nodes: None,
         counters: Metrics::default().block(),
     };
-    brokerd::admin::serve(parts).await
+    brokerd_admin::grpc::serve(parts, None).await
 }
 
 #[tokio::test]

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use brokerd::admin::{Admin, AdminParts, Listener, Local, NodeInfo, Nodes, Order, ThisNode};
-use brokerd::cluster::{AskError, JoinError, Member, MemberState, RequestHandler};
-use brokerd::config::Endpoint;
-use brokerd::listener::{Certificate, ControlError};
-use brokerd::metrics::Metrics;
-use brokerd::registry::Boxed;
-use brokerd::tickets::KeyView;
-use brokerd::worker::view::{ClientView, Count, SubscriptionView};
-use brokerd::worker::{Cursor, IndexedRow, Page};
+use brokerd_admin::grpc::{Admin, AdminParts, Listener, Local, NodeInfo, Nodes, Order, ThisNode};
+use brokerd_base::metrics::Metrics;
+use brokerd_base::registry::Boxed;
+use brokerd_base::tickets::KeyView;
+use brokerd_cluster::{AskError, JoinError, Member, MemberState, RequestHandler};
+use brokerd_config::Endpoint;
+use brokerd_engine::listener::{Certificate, ControlError};
+use brokerd_engine::worker::view::{ClientView, Count, SubscriptionView};
+use brokerd_engine::worker::{Cursor, IndexedRow, Page};
 use bytes::Bytes;
 use prost::Message;
 use proto::admin::node_question::Question;
@@ -300,7 +300,7 @@ pub(crate) async fn serve(dir: &Path, listen: Endpoint, clients: usize, peers: V
         nodes: Some(nodes),
         counters: Metrics::default().block(),
     };
-    brokerd::admin::serve(parts).await.unwrap()
+    brokerd_admin::grpc::serve(parts, None).await.unwrap()
 }
 
 #[derive(Debug)]

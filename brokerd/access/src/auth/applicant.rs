@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use brokerd_config::{
-    AttributeSource, Bind, ClientAttribute, Extensions, Listener, ListenerScope, MountVariable, TenantSource,
-    is_tenant_name,
+    AttributeSource, Auth, Bind, ClientAttribute, Config, Listener, ListenerScope, Listeners, MountVariable,
+    TenantSource, Tenants, is_tenant_name,
 };
 use files::pem::{Facts, distinguished_name, subject_field};
 use regex::Regex;
@@ -15,33 +15,39 @@ use super::scope::{Attributes, Scope, split_client_id, tenant_client_id};
 use super::{Access, Authenticated, Credentials, Identity, Policy, Principal};
 
 /// Part of every refusal for a value that the tenant or the mountpoint needs.
-#[doc(hidden)]
 pub const OF_ITS_LISTENER: &str = "of its listener";
 
 /// The settings, with compiled patterns.
 #[derive(Debug, Default)]
 pub(super) struct ScopeRules {
-    pub(super) settings: Extensions,
+    pub(super) listeners: Listeners,
+    tenants: Tenants,
+    pub(super) is_sparkplug_aware: bool,
     attributes: Vec<(ClientAttribute, Option<Regex>)>,
     dropped: DroppedAttributes,
 }
 
 impl ScopeRules {
-    pub(super) fn new(settings: &Extensions) -> Arc<Self> {
+    pub(super) fn new(config: &Config) -> Arc<Self> {
         // The configuration has refused invalid patterns.
         let compile = |it: &ClientAttribute| Some((it.clone(), it.regex.as_deref().map(Regex::new).transpose().ok()?));
-        let attributes = settings.client_attributes.iter().filter_map(compile).collect();
-        Arc::new(Self { settings: settings.clone(), attributes, dropped: DroppedAttributes::default() })
+        let attributes = config.client_attributes.iter().filter_map(compile).collect();
+        Arc::new(Self {
+            listeners: config.listeners.clone(),
+            tenants: config.tenants.clone(),
+            is_sparkplug_aware: config.sparkplug.aware,
+            attributes,
+            dropped: DroppedAttributes::default(),
+        })
     }
 
     /// `None` if a reload has removed the listener.
     fn of_listener(&self, listener: &Listener) -> Option<ListenerScope> {
-        let mut all = self.settings.listeners.iter();
-        // The dashboard's listener has no address and no section, and a program may start a node without extensions.
-        if all.len() == 0 || matches!(&listener.bind, Bind::Path { path, .. } if path.as_os_str().is_empty()) {
+        // The dashboard's listener has no address and no section.
+        if matches!(&listener.bind, Bind::Path { path, .. } if path.as_os_str().is_empty()) {
             return Some(ListenerScope::default());
         }
-        all.find(|((kind, name), _)| *kind == listener.kind && *name == listener.name).map(|(_, scope)| scope.clone())
+        Some(self.listeners.get(listener.kind, &listener.name)?.scope.clone())
     }
 
     /// Adds the configured attributes whose source has a value.
@@ -88,7 +94,7 @@ impl Access {
         let mut applicant = Applicant::plain(self.rules(), given);
         let rules = applicant.policy.scopes.clone();
         applicant.listener = rules.of_listener(listener).ok_or("a reload has removed its listener")?;
-        if rules.settings.tenants.reserves_client_ids && split_client_id(&given.client_id).is_some() {
+        if rules.tenants.reserves_client_ids && split_client_id(&given.client_id).is_some() {
             return Err("client ids of the form @TENANT:ID are reserved by `tenants.separate_client_ids`".into());
         }
         let certificate = rules.reads_certificate().then(certificate).flatten();
@@ -131,8 +137,7 @@ impl Applicant {
     pub fn missing_tenant(&self) -> Option<String> {
         let name = self.listener.tenant.attribute()?;
         let is_early = |it: &ClientAttribute| it.name == name && !matches!(it.source, AttributeSource::Claim(_));
-        let claimed =
-            self.claimed.as_ref().filter(|_| self.policy.scopes.settings.client_attributes.iter().any(is_early))?;
+        let claimed = self.claimed.as_ref().filter(|_| self.policy.client_attributes().any(is_early))?;
         self.tenant(&claimed.attributes).err()
     }
 
@@ -143,8 +148,7 @@ impl Applicant {
     pub fn admit(&self, mut proven: Authenticated, username: Option<&str>) -> Result<Authenticated, String> {
         let of_login = proven.login.scope.as_ref().map(|scope| scope.attributes.clone()).unwrap_or_default();
         let assigned = proven.login.external.as_ref().and_then(|login| login.client_id.as_deref());
-        if let Some(id) =
-            assigned.filter(|id| !self.policy.scopes.settings.ignores_clientid_override && **id != *self.client_id)
+        if let Some(id) = assigned.filter(|id| !self.policy.auth().ignores_clientid_override && **id != *self.client_id)
         {
             return Err(format!("its login has the `clientid_override` {id:?}: it must connect with that client id"));
         }
@@ -181,7 +185,7 @@ fn tenant_of(listener: &ListenerScope, attributes: &Attributes) -> Result<Arc<st
     let name = match &listener.tenant {
         TenantSource::Fixed(tenant) => return Ok(tenant.clone()),
         TenantSource::Attribute(name) => name,
-        _ => return Ok(Arc::default()),
+        TenantSource::None => return Ok(Arc::default()),
     };
     let why = match attributes.get(name) {
         Some(value) if is_tenant_name(value) => return Ok(value.into()),
@@ -203,7 +207,6 @@ fn mountpoint_of(
         MountVariable::ClientId => Some(client_id),
         MountVariable::Tenant => Some(tenant),
         MountVariable::Attribute(name) => attributes.get(name),
-        _ => None,
     };
     let filled = listener.mountpoint.as_ref().map(|template| template.fill(value_of)).transpose();
     filled.map_err(|why| format!("it does not fit the `mountpoint` {OF_ITS_LISTENER}: {why}"))
@@ -241,7 +244,6 @@ impl Policy {
 
     /// The id that operators know for a client that has not logged in, if it is not the client's own. Its tenant is empty if
     /// only a certificate or a login could tell it.
-    #[doc(hidden)]
     #[must_use]
     pub fn claimed_session_id(&self, listener: &Listener, client_id: &str, username: Option<&str>) -> Option<String> {
         if !self.has_separate_ids() || split_client_id(client_id).is_some() {
@@ -254,7 +256,6 @@ impl Policy {
     }
 
     /// The tenant of a client that has not logged in. `None` if only a certificate or a login could tell it.
-    #[doc(hidden)]
     #[must_use]
     pub fn claimed_tenant(&self, listener: &Listener, client_id: &str, username: Option<&str>) -> Option<Arc<str>> {
         let mut attributes = Attributes::default();
@@ -267,12 +268,31 @@ impl Policy {
     }
 
     pub(super) fn has_separate_ids(&self) -> bool {
-        self.scopes.settings.tenants.separate_client_ids
+        self.scopes.tenants.separate_client_ids
     }
 
-    /// The settings about tenants.
     #[must_use]
-    pub fn extensions(&self) -> &Extensions {
-        &self.scopes.settings
+    pub const fn auth(&self) -> &Auth {
+        &self.logins.config
+    }
+
+    #[must_use]
+    pub fn listeners(&self) -> &Listeners {
+        &self.scopes.listeners
+    }
+
+    /// Its limits lack the stored ones.
+    #[must_use]
+    pub fn tenants(&self) -> &Tenants {
+        &self.scopes.tenants
+    }
+
+    pub(super) fn client_attributes(&self) -> impl Iterator<Item = &ClientAttribute> {
+        self.scopes.attributes.iter().map(|(attribute, _)| attribute)
+    }
+
+    #[must_use]
+    pub fn is_sparkplug_aware(&self) -> bool {
+        self.scopes.is_sparkplug_aware
     }
 }

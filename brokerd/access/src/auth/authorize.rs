@@ -85,7 +85,7 @@ impl Policy {
     /// The prefix that access rules do not see.
     #[inline]
     pub(super) fn hidden_prefix<'a>(&self, identity: &'a Identity) -> Option<&'a str> {
-        identity.mountpoint().filter(|_| !self.scopes.settings.include_mountpoint).map(|prefix| &**prefix)
+        identity.mountpoint().filter(|_| !self.auth().authz.include_mountpoint).map(|prefix| &**prefix)
     }
 
     pub(super) fn topic_for_rules<'a>(&self, identity: &Identity, topic: &'a str) -> &'a str {
@@ -254,7 +254,7 @@ impl Policy {
             return say(Decision::Unmatched { is_allowed: false });
         }
         let user = identity.principal.full_name();
-        if user.is_some_and(|name| self.extensions().superusers.contains(name)) {
+        if user.is_some_and(|name| self.auth().authz.superusers.contains(name)) {
             return say(Decision::Superuser);
         }
         let subject = Subject { client_id, user, ip: identity.ip(), identity: Some(identity) };

@@ -14,7 +14,7 @@ impl Access {
             return if table.rows.is_whole() { Ok(None) } else { Err(Denied::Unavailable) };
         }
         // After a network partition, two identities can have the same certificate. The user name then selects one.
-        let needs_no_name = given.username.is_none() || rules.extensions().certificate_ignores_username;
+        let needs_no_name = given.username.is_none() || rules.auth().certificate_ignores_username;
         let is_meant = |name: &str| given.username.as_deref() == Some(name) || needs_no_name && holders.len() == 1;
         let holder = holders.iter().find(|key| is_meant(&key.name)).ok_or(Denied::BadUserNameOrPassword)?;
         let name = given.full_name(&holder.name);

@@ -22,9 +22,7 @@ pub(super) struct LoginContext {
 }
 
 /// A client's certificate chain in DER, leaf first, and the listener that verified it.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CertChain {
     pub listener: String,
     pub certificates: Vec<Vec<u8>>,
@@ -49,7 +47,6 @@ impl Access {
     }
 
     /// Like [`Self::check_certificates_with`], and the function also gets the CAs of a chain.
-    #[doc(hidden)]
     pub fn check_chains_with(&self, is_revoked: impl Fn(&CertChain) -> bool + Send + Sync + 'static) {
         self.rules().logins.is_revoked.get_or_init(|| Box::new(is_revoked));
     }
@@ -62,7 +59,6 @@ impl Identity {
     }
 
     /// Like [`Self::note_certificate`], and they also depend on the CAs of the chain.
-    #[doc(hidden)]
     pub fn note_chain(&mut self, chain: impl FnOnce() -> Option<CertChain>) {
         if let Some(proof) = self.login.as_mut().filter(|proof| proof.chain.is_none())
             && let Some(chain) = chain()

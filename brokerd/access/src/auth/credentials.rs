@@ -44,7 +44,7 @@ impl Credentials {
         Self {
             may_be_anonymous: listener.allow_anonymous,
             sources: Some(listener.sources.clone()),
-            tenant: listener.tenant.clone(),
+            tenant: listener.scope.tenant.fixed().cloned().unwrap_or_default(),
             client_id,
             ip: Some(ip),
             ..Self::default()

@@ -29,7 +29,6 @@ impl DeletedTenants {
 
 impl Access {
     /// Takes the time of each tenant's last deletion, since 1970.
-    #[doc(hidden)]
     pub fn set_tenant_deletions(&self, times: BTreeMap<String, Duration>) {
         let mut known = self.0.deleted_tenants.0.write();
         if *known != times {

@@ -37,7 +37,6 @@ impl Digests {
 impl Policy {
     /// A digest for each key of the configuration. Each listener comes with the public keys of its client CAs. The first call
     /// takes a while if the files are large.
-    #[doc(hidden)]
     #[must_use]
     pub fn digests(&self, listeners: &[(Listener, BTreeSet<Vec<u8>>)]) -> BTreeMap<String, Vec<u8>> {
         let mut all = Digests::default();
@@ -54,23 +53,22 @@ impl Policy {
     }
 
     fn digest_logins(&self, all: &mut Digests) {
-        let auth = &self.logins.config;
-        let extensions = self.extensions();
+        let auth = self.auth();
         all.add("auth.password_file", &self.users.as_ref().map(|users| users.digest()));
         all.add("auth.identities", &auth.identities);
         all.add("auth.unrestricted_users", &auth.unrestricted_users);
         all.add("auth.sources", &self.logins.default_sources);
-        all.add("auth.enforce_clientid_override", &(self.has_external_logins && !extensions.ignores_clientid_override));
-        all.add("auth.certificate_ignores_username", &extensions.certificate_ignores_username);
-        all.add("auth.strict", &extensions.strict);
-        all.add("auth.lower_case_hashes", &extensions.lower_case_hashes);
+        all.add("auth.enforce_clientid_override", &(self.has_external_logins && !auth.ignores_clientid_override));
+        all.add("auth.certificate_ignores_username", &auth.certificate_ignores_username);
+        all.add("auth.strict", &auth.strict);
+        all.add("auth.lower_case_hashes", &auth.lower_case_hashes);
         all.add("auth.jwt", &auth.jwt.as_ref().map(|it| (&it.issuer, &it.audience, &it.username, &it.groups, &it.acl)));
-        all.add("auth.jwt.optional_claims", &BTreeSet::from_iter(&extensions.jwt.optional));
-        let verified = extensions.jwt.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));
+        all.add("auth.jwt.optional_claims", &BTreeSet::from_iter(&auth.jwt_claims.optional));
+        let verified = auth.jwt_claims.verified.iter().map(|(claim, value)| format!("{claim}={value:?}"));
         all.add("auth.jwt.verify_claims", &verified.collect::<BTreeSet<_>>());
-        all.add("auth.jwt.tenant", &extensions.jwt.tenant);
-        all.add("auth.jwt.verify_iat", &extensions.jwt.verifies_iat);
-        let attributes = extensions.client_attributes.iter().map(|it| (&it.name, &it.source, &it.regex));
+        all.add("auth.jwt.tenant", &auth.jwt_claims.tenant);
+        all.add("auth.jwt.verify_iat", &auth.jwt_claims.verifies_iat);
+        let attributes = self.client_attributes().map(|it| (&it.name, &it.source, &it.regex));
         all.add("client_attrs", &attributes.collect::<Vec<_>>());
         for kind in BackendKind::ALL {
             let login = auth.logins().find(|login| login.backend.kind == kind);
@@ -85,9 +83,9 @@ impl Policy {
         all.add("authz.no_match", &authz.no_match);
         all.add("authz.trust_login", &authz.trust_login);
         all.add("authz.trust_username", &authz.trust_username);
-        all.add("authz.superusers", &self.extensions().superusers);
-        all.add("authz.include_mountpoint", &self.extensions().include_mountpoint);
-        all.add("sparkplug.aware", &self.extensions().sparkplug_aware);
+        all.add("authz.superusers", &self.auth().authz.superusers);
+        all.add("authz.include_mountpoint", &self.auth().authz.include_mountpoint);
+        all.add("sparkplug.aware", &self.is_sparkplug_aware());
         for kind in BackendKind::ALL {
             let backend = authz.backends.iter().find(|backend| backend.kind == kind);
             all.add(&format!("authz.{}", kind.name()), &backend.map(request_digest));
@@ -112,15 +110,14 @@ impl Policy {
             all.add(&key("allow_anonymous"), &listener.allow_anonymous);
             all.add(&key("sources"), &listener.sources);
         }
-        if let Some(scope) = self.extensions().listeners.get(&(listener.kind, listener.name.clone())) {
-            all.add(&key("tenant"), &scope.tenant);
-            all.add(&key("mountpoint"), &scope.mountpoint.as_ref().map(ToString::to_string));
-        }
+        let scope = &listener.scope;
+        all.add(&key("tenant"), &scope.tenant);
+        all.add(&key("mountpoint"), &scope.mountpoint.as_ref().map(ToString::to_string));
         if let Some(tls) = &listener.tls {
             all.add(&key("client_ca"), &digest_of(client_cas));
             all.add(&key("require_client_certificate"), &tls.require_client_certificate);
             all.add(&key("crl"), &tls.crl.is_some());
-            let usage = self.extensions().common_name_use(listener).unwrap_or_default();
+            let usage = tls.common_name;
             all.add(&key("common_name_as_username"), &usage.is_username);
             all.add(&key("common_name_as_client_id"), &usage.is_client_id);
         }
@@ -172,7 +169,7 @@ mod tests {
     fn digests(set: &str) -> BTreeMap<String, Vec<u8>> {
         let set = COMMON.into_iter().chain(set.split_terminator(';')).map(str::to_owned).collect();
         let running = Running::load(&Sources { set, node_name: Some("n1".into()), ..Sources::default() }).unwrap();
-        let access = Access::load_extended(&running.config().auth, running.extensions(), Vec::new(), None, None);
+        let access = Access::start(running.config(), Vec::new(), None, None);
         let listeners = running.config().listeners.0.values().map(|it| (it.clone(), BTreeSet::new()));
         access.unwrap().rules().digests(&listeners.collect::<Vec<_>>())
     }

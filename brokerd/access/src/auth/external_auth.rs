@@ -136,7 +136,7 @@ impl Access {
             }
             // A reload may shorten the interval.
             let refreshed_at = tokio::time::Instant::now();
-            while refreshed_at.elapsed() < self.rules().extensions().jwt_refresh_interval() {
+            while refreshed_at.elapsed() < self.rules().auth().jwt_refresh_interval {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }

@@ -1,7 +1,7 @@
 //! Caches correct passwords, so that a reconnect storm does not cost one hash per client. The key is a keyed digest of
 //! user, password and stored hash, so an entry becomes invalid when any of them changes. An entry can have a value.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use ring::{hmac, rand};

@@ -101,7 +101,7 @@ impl Policy {
     }
 
     pub(super) fn accepts_tokens_without_user(&self) -> bool {
-        self.logins.jwt.is_some() && self.scopes.settings.jwt.optional.contains(&"sub")
+        self.logins.jwt.is_some() && self.auth().jwt_claims.optional.contains(&"sub")
     }
 }
 
@@ -112,10 +112,8 @@ pub struct NewPolicy {
 }
 
 impl NewPolicy {
-    /// Replaces the settings about tenants and tokens, which otherwise stay as they are.
-    #[must_use]
-    pub fn extended(mut self, extensions: &config::Extensions) -> Self {
-        self.policy.scopes = ScopeRules::new(extensions);
+    pub(super) fn with_scopes(mut self, scopes: Arc<ScopeRules>) -> Self {
+        self.policy.scopes = scopes;
         self
     }
 
@@ -131,8 +129,8 @@ impl NewPolicy {
 
 impl Access {
     /// Loads the sources and files of a changed configuration, and changes nothing. Blocks on the disk.
-    pub fn prepare(&self, config: &config::Auth) -> Result<NewPolicy, AccessError> {
-        self.rules().read(config, &mut OnBadFile::Fail)
+    pub fn prepare(&self, config: &config::Config) -> Result<NewPolicy, AccessError> {
+        Ok(self.rules().read(&config.auth, &mut OnBadFile::Fail)?.with_scopes(ScopeRules::new(config)))
     }
 
     /// Puts the rules in force. Afterwards the workers must take them and check their clients: `Workers::review` does
@@ -156,7 +154,6 @@ impl Access {
     }
 
     /// Like [`Self::reload`], but only for the files of backends and tokens. Users and rules may be half edited.
-    #[doc(hidden)]
     pub fn reload_secrets(&self) -> Result<(), AccessError> {
         let _one_at_a_time = self.0.reloading.lock();
         let (former, mut bad) = (self.rules(), OnBadFile::Skip(None));

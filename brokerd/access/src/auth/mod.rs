@@ -16,7 +16,6 @@ mod client_rules;
 mod context;
 mod credentials;
 mod deleted_tenants;
-mod deprecated;
 mod digests;
 mod dropped_attributes;
 mod explain;
@@ -24,7 +23,6 @@ mod external_auth;
 mod fair_queue;
 mod file;
 mod flapping;
-#[doc(hidden)]
 pub mod fuzz;
 mod hash;
 mod identify;
@@ -92,7 +90,6 @@ use user_db::{LoginOrigin, LoginRecord, UserDb};
 use users::Users;
 use verify::Verifier;
 
-pub use crate::compat::in_auth::*;
 use crate::identities::{self, Identities};
 
 /// Placeholders for a client's own values in a topic: as EMQX writes them, and as our rules write them.
@@ -141,7 +138,6 @@ impl Principal {
     }
 
     /// The user name with its tenant.
-    #[doc(hidden)]
     #[must_use]
     pub fn full_name(&self) -> Option<&str> {
         if let Self::User(name) = self { Some(name) } else { None }
@@ -443,29 +439,25 @@ impl Access {
         Self::warnings(config).into_iter().next()
     }
 
-    /// Reads the configured files. An error names the key, the file and the line.
-    pub fn load(config: &config::Auth) -> Result<Self, AccessError> {
-        Self::load_with(config, Vec::new())
-    }
-
-    pub fn load_with(config: &config::Auth, mechanisms: Vec<Arc<dyn Mechanism>>) -> Result<Self, AccessError> {
-        Self::load_all(config, mechanisms, None, None)
-    }
-
-    /// Like [`Self::load_with`], with the built-in user database, which may still be empty, and the data directory.
-    pub fn load_all(
-        config: &config::Auth,
+    /// Reads the configured files. An error names the key, the file and the line. `table` is the built-in user database,
+    /// which may still be empty.
+    pub fn start(
+        config: &config::Config,
         mechanisms: Vec<Arc<dyn Mechanism>>,
         table: Option<Identities>,
-        directory: Option<&Path>,
+        data_dir: Option<&Path>,
     ) -> Result<Self, AccessError> {
-        Self::load_extended(config, &config::Extensions::default(), mechanisms, table, directory)
+        Self::new(&config.auth, ScopeRules::new(config), mechanisms, table, data_dir)
     }
 
-    /// Like [`Self::load_all`], with the settings about tenants and tokens.
-    pub fn load_extended(
+    /// Like [`Self::start`], for logins that come through no listener.
+    pub fn load(config: &config::Auth) -> Result<Self, AccessError> {
+        Self::new(config, Arc::default(), Vec::new(), None, None)
+    }
+
+    fn new(
         config: &config::Auth,
-        extensions: &config::Extensions,
+        scopes: Arc<ScopeRules>,
         mut mechanisms: Vec<Arc<dyn Mechanism>>,
         table: Option<Identities>,
         directory: Option<&Path>,
@@ -477,7 +469,7 @@ impl Access {
             logins: LoginSources::none(!mechanisms.is_empty()),
             ..Policy::default()
         };
-        let rules = rules.read(config, &mut OnBadFile::Fail)?.extended(extensions).finish();
+        let rules = rules.read(config, &mut OnBadFile::Fail)?.with_scopes(scopes).finish();
         let throttle = Throttle::new(config.identities || config.throttle_failures);
         let scram = user_db.map(|table| Arc::new(Scram(table, throttle.clone())) as Arc<dyn Mechanism>);
         mechanisms.extend(scram);

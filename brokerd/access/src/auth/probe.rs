@@ -38,7 +38,7 @@ impl Access {
                 result.map_err(|why| FailingSource { key, place, why: printable(&why) })
             });
         };
-        let is_strict = rules.extensions().strict;
+        let is_strict = rules.auth().strict;
         let strictness = login::Strictness::of(&rules);
         let named = |backend: &Backend| (backend.section(), backend.settings.place());
         for it in &rules.logins.backends {

@@ -17,7 +17,6 @@ use crate::identities::{Kind, full_name};
 const MAX_GROUPS: usize = 64;
 const UNCACHED_INTERVAL: Duration = Duration::from_secs(60);
 
-#[non_exhaustive]
 pub enum RecheckVerdict {
     Allow,
     Deny,
@@ -186,7 +185,6 @@ impl Policy {
 
     /// Whether a new subscription may be forbidden by the `acl`, groups, attributes or connection of a login that this node
     /// does not know.
-    #[doc(hidden)]
     #[must_use]
     pub fn unknown_login_may_deny(&self, check: &Check<'_>) -> bool {
         if check.identity.principal.is_bridge() {

@@ -199,7 +199,6 @@ impl Identity {
     }
 
     /// Gives the identity of a stored session the tenant that [`Self::has_unstored_tenant`] is about.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_stored_tenant(mut self, tenant: Option<&str>) -> Self {
         if let Some(tenant) = tenant.filter(|_| self.scope().is_none() && self.principal == Principal::Anonymous) {
@@ -209,14 +208,12 @@ impl Identity {
     }
 
     /// Whether the id of its session has the tenant before the client's own id.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_separate_id(&self) -> bool {
         self.scope().is_some_and(|scope| scope.has_separate_id)
     }
 
     /// Makes this the identity of the session that the client gets with `tenants.separate_client_ids`.
-    #[doc(hidden)]
     pub fn separate(&mut self) {
         let tenant = self.tenant().into();
         let scope = self.scope_mut();

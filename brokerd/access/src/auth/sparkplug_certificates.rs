@@ -20,18 +20,17 @@ impl Policy {
     #[inline]
     #[must_use]
     pub fn is_certificate_topic(&self, topic: &str) -> bool {
-        self.scopes.settings.sparkplug_aware && sparkplug::is_below_certificates(topic)
+        self.scopes.is_sparkplug_aware && sparkplug::is_below_certificates(topic)
     }
 
     /// Whether the node retains the birth for this topic.
     #[must_use]
     pub fn has_certificate(&self, topic: &Topic<'_>) -> bool {
-        self.scopes.settings.sparkplug_aware && self.is_current_prefix(topic.prefix)
+        self.scopes.is_sparkplug_aware && self.is_current_prefix(topic.prefix)
     }
 
     /// Whether a subscription can match certificates for which it is not checked. It must not receive those of
     /// [`Self::is_unchecked_certificate`].
-    #[doc(hidden)]
     #[must_use]
     pub fn may_match_unchecked_certificates(filter: &str) -> bool {
         let filter = topic_of(Action::Subscribe(filter));
@@ -40,7 +39,6 @@ impl Policy {
     }
 
     /// Whether this is the topic of a certificate below a mountpoint that this node does not have now.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unchecked_certificate(&self, topic: &str) -> bool {
         let prefix = || Topic::parse(topic)?.prefix.strip_suffix("$sparkplug/certificates/");
@@ -52,7 +50,7 @@ impl Policy {
     }
 
     fn is_mountpoint(&self, levels: &[&str]) -> bool {
-        let mut mountpoints = self.scopes.settings.listeners.values().filter_map(|scope| scope.mountpoint.as_ref());
+        let mut mountpoints = self.scopes.listeners.scopes().filter_map(|scope| scope.mountpoint.as_ref());
         !levels.iter().any(|level| level.starts_with('$')) && mountpoints.any(|it| it.matches(levels))
     }
 

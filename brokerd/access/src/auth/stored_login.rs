@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::Message;
 use mqtt::publisher::Publisher;
 use prost::Message as _;

@@ -259,14 +259,3 @@ fn unusable_file_error_names_key_and_cause() {
     write(&path, "ann:hunter2\n");
     assert!(told(&path).contains("line 1: ") && !told(&path).contains("hunter2"), "{}", told(&path));
 }
-
-#[tokio::test]
-#[expect(deprecated)]
-async fn deprecated_remedy_tells_known_users_from_unknown_ones() {
-    let fixture = Fixture::new(&password_line("ann", "right"), None);
-    let known = fixture.access.remedy("", Some("ann"), "c1");
-    assert!(known.what.starts_with("Give the client its password"), "{}", known.what);
-    assert_eq!(known.next, "brokerctl auth reload");
-    let unknown = fixture.access.remedy("", Some("bob"), "c1");
-    assert!(unknown.what.starts_with("Give the client an existing user name"), "{}", unknown.what);
-}

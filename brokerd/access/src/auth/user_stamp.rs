@@ -9,7 +9,6 @@ use crate::identities::Row;
 
 impl Identity {
     /// Gives the identity of a stored session the result of [`Policy::user_stamp`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_user_stamp(mut self, stamp: Option<u64>) -> Self {
         if stamp.is_some() {
@@ -23,7 +22,6 @@ impl Identity {
 impl Policy {
     /// When the built-in user of a session was created, or `u64::MAX` for a user from another source. `None` if no
     /// built-in user can have the name, or if an earlier version has stored the session.
-    #[doc(hidden)]
     #[must_use]
     pub fn user_stamp(&self, identity: &Identity) -> Option<u64> {
         let Some(login) = identity.known_login() else { return identity.login.as_ref()?.user_stamp };
@@ -41,7 +39,6 @@ impl Policy {
 
     /// Whether a stored session belongs to a deleted user whose name another user has now. `epoch` is that of its last
     /// claim, and decides for a session without a stamp. False for a known login.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_from_time_of_deleted_user(&self, identity: &Identity, epoch: u64) -> bool {
         let (Principal::User(name), None) = (&identity.principal, identity.known_login()) else { return false };

@@ -3,7 +3,6 @@
 use proto::identities::{About, Credential, Row, credential};
 
 use super::{Identities, Key, Kind, Secret, is_disabled, is_valid_at, match_secret, row_exists};
-pub use crate::compat::in_identities_admins::*;
 
 /// Separates name and secret, in a token and in an HTTP login.
 const SEPARATOR: char = ':';

@@ -10,14 +10,12 @@ use super::{Identities, Kind, split_tenant};
 
 impl Identities {
     /// Follows the stamp of the latest creation or edit in this table.
-    #[doc(hidden)]
     #[must_use]
     pub fn watch_newest(&self) -> watch::Receiver<u64> {
         self.0.table.read().newest.subscribe()
     }
 
     /// Records whether some node has a later change than this table. Returns the former value.
-    #[doc(hidden)]
     pub fn set_behind(&self, is_behind: bool) -> bool {
         self.0.is_behind.swap(is_behind, Ordering::AcqRel)
     }

@@ -52,7 +52,6 @@ mod review;
 pub mod rules;
 mod salts;
 mod secret;
-#[doc(hidden)]
 pub mod settings;
 mod table;
 mod tenants;
@@ -67,7 +66,6 @@ mod validity;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-pub use crate::compat::in_identities::*;
 pub use backup::{BackupRow, Restoring, is_key};
 pub use banned::Banned;
 use brokerd_base::registry::Clock;

@@ -6,7 +6,6 @@ use proto::identities::{About, Credential, Hold, Row, Stamp};
 
 use super::validity::{expiry_of, is_disabled, is_obsolete, is_valid_at, row_exists};
 use super::{VERSION, hash64};
-pub use crate::compat::in_identities_orders::*;
 
 pub const MAX_CREDENTIALS: usize = 4;
 /// Lower than the limit on credentials, because each password costs a slow check.

@@ -7,7 +7,6 @@ use std::ops::Bound;
 use super::{Identities, Kind, Row, row_exists};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TenantCount {
     pub users: u64,
     pub groups: u64,

@@ -9,7 +9,6 @@ use proto::identities::{About, Row, Stamp};
 use super::bans::CREATION_STAMP;
 use super::merge::compare_stamps;
 use super::{BadName, Identities, Key, Kind, Refusal, VERSION, full_name, key, row_exists};
-pub use crate::compat::in_identities_tokens::*;
 
 const PREFIX: &str = "tokens ";
 

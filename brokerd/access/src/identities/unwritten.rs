@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use parking_lot::Mutex;
 use store::StoreError;
 
@@ -81,7 +81,6 @@ impl Identities {
     }
 
     /// Repeats the refused writes for the last time.
-    #[doc(hidden)]
     pub async fn write_before_stop(&self) {
         if let Err(error) = self.write_unwritten().await {
             tracing::error!(

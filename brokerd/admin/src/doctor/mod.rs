@@ -4,7 +4,6 @@ mod machine;
 mod members;
 mod server;
 
-pub use crate::compat::in_doctor::*;
 use brokerd_base::alarms::Severity;
 pub use machine::{Machine, Requirements, load_averages, max_files};
 pub use members::{MemberInfo, members, two_node_warning};
@@ -66,7 +65,6 @@ pub fn check_durability(commit: &str) -> Option<Finding> {
 }
 
 /// Reports a source of logins or permissions that gives no clear answer. `key` is its part of the configuration.
-#[doc(hidden)]
 pub fn backend(key: &str, place: &str, cause: &str) -> Finding {
     let what = format!("a test request to {key} ({place}) failed: {cause}");
     let why = "clients that depend on it are refused. Start the server, or correct the configuration and reload";

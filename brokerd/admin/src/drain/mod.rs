@@ -37,7 +37,6 @@ pub trait HandOver: Send + Sync {
     }
     /// Returns whether the node has taken the session.
     fn hand_over(&self, client_id: Arc<str>, to: String) -> Boxed<'static, bool>;
-    #[doc(hidden)]
     fn hand_over_delayed(&self, _successors: Vec<String>) -> Boxed<'_, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -121,7 +120,6 @@ impl Drain {
         Self::with_history_peers(parts, None)
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn with_history_peers(parts: DrainParts, history_peers: Option<Arc<dyn HandOver>>) -> Self {
         let (progress, closed, task) = (Mutex::default(), Mutex::default(), AsyncMutex::default());

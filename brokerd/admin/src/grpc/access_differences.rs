@@ -36,8 +36,8 @@ impl Comparison {
         for peer in this.members().into_iter().filter(|member| !member.is_self && can_answer(member)) {
             let Some(nodes) = this.nodes() else { break };
             requests.spawn(brokerd_base::boxed(async move {
-                let mut request = QueryRequest::default();
-                request.question = Some(Question::AccessDigests(Nothing {}));
+                let request =
+                    QueryRequest { question: Some(Question::AccessDigests(Nothing {})), ..QueryRequest::default() };
                 let reply = nodes.ask(&peer.name, request.encode_to_vec().into(), FETCH_TIMEOUT);
                 // The cluster has its own deadline, which may be later.
                 let reply = tokio::time::timeout(FETCH_TIMEOUT, reply).await;
@@ -82,7 +82,7 @@ pub(super) async fn of_this_node(this: &ThisNode) -> QueryAccessDigests {
     answer
 }
 
-/// There are none if the peer has an earlier version, which does not know the question.
+/// There are none if the peer does not answer.
 fn differing_keys(own: &QueryAccessDigests, reply: QueryReply) -> Vec<String> {
     let Some(Answer::AccessDigests(mut other)) = reply.answer else { return Vec::new() };
     other.digests.retain(|key, digest| own.digests.get(key).is_some_and(|own| own != digest));

@@ -56,8 +56,6 @@ pub struct ThisNode {
     topics: NameCache,
     /// Sorted client ids, while a listing runs.
     pub(super) sessions: NameCache,
-    /// Used if the node cannot reload.
-    settings: Vec<Setting>,
     reloading: OnceLock<Weak<dyn Reloading>>,
     pub(super) stored_data: Option<StoredData>,
     pub(super) outside: Option<Outside>,
@@ -85,7 +83,6 @@ impl ThisNode {
             nodes: OnceLock::new(),
             topics: NameCache::default(),
             sessions: NameCache::default(),
-            settings: Vec::new(),
             reloading: OnceLock::new(),
             stored_data: None,
             outside: None,
@@ -102,17 +99,11 @@ impl ThisNode {
         }
     }
 
-    #[must_use]
-    pub fn configured(self, settings: Vec<Setting>) -> Self {
-        Self { settings, ..self }
-    }
-
     /// Sets the reload handler. The reference is weak, because the handler reaches parts that hold this node.
     pub fn reloads_with(&self, reloading: Weak<dyn Reloading>) {
         let _ = self.reloading.set(reloading);
     }
 
-    #[doc(hidden)]
     pub fn stores_config_with(&self, control: Weak<dyn ConfigControl>) {
         let _ = self.stored_config.set(control);
     }
@@ -134,7 +125,7 @@ impl ThisNode {
     }
 
     pub(super) fn settings(&self) -> Vec<Setting> {
-        self.config_reloader().map_or_else(|| self.settings.clone(), |reloading| reloading.settings())
+        self.config_reloader().map(|reloading| reloading.settings()).unwrap_or_default()
     }
 
     #[must_use]
@@ -157,13 +148,11 @@ impl ThisNode {
         Self { rules: Some(rules), ..self }
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn with_histories(self, histories: Arc<Histories>) -> Self {
         Self { histories: Some(histories), ..self }
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub const fn histories(&self) -> Option<&Arc<Histories>> {
         self.histories.as_ref()

@@ -123,26 +123,23 @@ impl Asker {
         self.members().into_iter().filter(|it| !it.is_self && can_answer(it)).map(|it| it.name).collect()
     }
 
-    #[doc(hidden)]
     #[must_use]
     pub fn histories(&self) -> Option<&Arc<Histories>> {
         self.this.histories()
     }
 
     /// For a caller that has logged in by HTTP.
-    #[doc(hidden)]
     #[must_use]
     pub fn config_access(&self, caller: &str) -> super::stored_config::ConfigAccess {
         self.this.config_access(caller, false)
     }
 
-    /// Decoded Sparkplug messages. There are none if the node does not answer, or has an earlier version.
+    /// Decoded Sparkplug messages. There are none if the node does not answer.
     pub async fn sparkplug(&self, node: &str, query: QuerySparkplug) -> QuerySparkplugViews {
         sparkplug_views::of_node(&self.this, node, query).await.unwrap_or_default()
     }
 
     /// What all nodes know of a client id.
-    #[doc(hidden)]
     pub async fn client_events(&self, client_id: &str) -> QueryClientEvents {
         client_events::of_cluster(&self.this, client_id).await
     }
@@ -151,13 +148,11 @@ impl Asker {
     ///
     /// # Errors
     /// Why the node has not answered, or has refused.
-    #[doc(hidden)]
     pub async fn query(&self, node: &str, question: Question) -> Result<Answer, String> {
         query::ask_member(&self.this, node, question, query::TIMEOUT).await
     }
 
     /// The ban that an order would replace or lift.
-    #[doc(hidden)]
     #[must_use]
     pub fn ban(&self, order: &BanOrder) -> Option<Ban> {
         bans::find(self.this.identities.as_ref()?, order)
@@ -168,7 +163,6 @@ impl Asker {
     ///
     /// # Errors
     /// If the node that makes such changes does not confirm this one.
-    #[doc(hidden)]
     pub async fn change_conditionally(&self, change: QueryConditionalChange) -> Result<Option<NodeAnswer>, String> {
         let this = self.this.clone();
         let task = self.control.spawn(brokerd_base::boxed(async move { conditional::submit(&this, change).await }));
@@ -180,7 +174,7 @@ impl Asker {
         tenants::of_cluster(&self.this, page).await
     }
 
-    /// What counts against the limits of tenants on another node. A node of an earlier version has nothing.
+    /// What counts against the limits of tenants on another node.
     ///
     /// # Errors
     /// Why the answer was not complete within `timeout`.
@@ -189,16 +183,14 @@ impl Asker {
     }
 
     /// Finds out for tenants at `max_connections` whether a client replaces a connection on another node. Never returns.
-    #[doc(hidden)]
     pub async fn answer_connection_questions(self, workers: brokerd_engine::worker::Workers) {
         loop {
-            let questions = brokerd_engine::internal::take_connection_questions(&workers).await;
+            let questions = workers.take_connection_questions().await;
             tenants::ask_peers(&self.this, &self.serving_peers(), questions).await;
         }
     }
 
     /// Raises an alarm for each node whose access rules differ from those of this node, until `stop`.
-    #[doc(hidden)]
     pub async fn watch_access_rules(self, alarms: Arc<Board>, stop: CancellationToken) {
         stop.run_until_cancelled(access_differences::watch(&self.this, &alarms)).await;
     }

@@ -16,7 +16,8 @@ use super::access_change::{AccessChange, Outcome};
 use super::answer::{ThisNode, refusal, single_page};
 use super::caller::Principal;
 use super::page::{INVALID_CURSOR, PageRequest, cursor_after};
-use super::permissions;
+use super::requests;
+use super::requests::Intent;
 use super::topics::NameFilter;
 
 /// Stays in an entry that is dropped with its request.
@@ -39,8 +40,8 @@ impl PendingAuditEntry {
     pub(super) fn new(
         audit: Audit,
         who: &Principal,
-        (action, subject): permissions::Change,
-        permissions::AuditDetails { mut names, detail }: permissions::AuditDetails,
+        action: &str,
+        Intent { subject, mut names, .. }: Intent,
         node: &str,
     ) -> Self {
         if names.is_empty() && !subject.is_empty() {
@@ -59,7 +60,6 @@ impl PendingAuditEntry {
             action: action.into(),
             subject,
             names,
-            detail,
             ..Change::default()
         };
         Self { audit, change, started: Instant::now(), access: None, is_found: None, is_complete: false }
@@ -122,9 +122,9 @@ impl PendingAuditEntry {
             return self.fail(node, &refused.map(|(_, why)| why).unwrap_or_default());
         };
         if let Some((AccessChange { names, .. }, why)) = refused {
-            let (subject, failure) = (permissions::summarize(names.iter()), format!("{node}: {why}"));
+            let (subject, failure) = (requests::summarize(names.iter()), format!("{node}: {why}"));
             self.audit.note(Change { subject, names, failure, ..self.change.clone() });
-            self.change.subject = permissions::summarize(done.names.iter());
+            self.change.subject = requests::summarize(done.names.iter());
         }
         self.change.detail = done.detail();
         self.change.names = done.names;

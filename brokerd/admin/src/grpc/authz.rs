@@ -10,10 +10,9 @@ use proto::admin::{AuthzQuestion, NodeAnswer, QueryAccess, QueryDecision};
 use super::answer::{refusal, single_page};
 use super::local::Local;
 
-/// Answers the request of earlier versions, which has no tenant and no QoS.
+/// Answers the request of the service `Admin`, which has no tenant and no QoS.
 pub(super) async fn explain(local: &dyn Local, settings: &[Setting], ask: AuthzQuestion) -> NodeAnswer {
-    let mut query = QueryAccess::default();
-    query.request = Some(ask);
+    let query = QueryAccess { request: Some(ask), ..QueryAccess::default() };
     match decide(local, settings, &query).await {
         Ok(decision) => single_page(Answer::Authz(decision.explanation.unwrap_or_default())),
         Err(why) => refusal(&why),
@@ -62,8 +61,11 @@ pub(super) async fn decide(
         let file = settings.iter().find(|setting| rule.is_in_file && setting.key == "auth.acl_file");
         answer.file = file.map(|file| file.value.trim_matches('"').to_owned()).unwrap_or_default();
     }
-    let mut decision = QueryDecision::default();
-    (decision.explanation, decision.rewritten) = (Some(answer), rewritten);
-    decision.is_unavailable = verdict == Verdict::Failed;
+    let decision = QueryDecision {
+        explanation: Some(answer),
+        rewritten,
+        is_unavailable: verdict == Verdict::Failed,
+        ..QueryDecision::default()
+    };
     Ok(decision)
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_engine::internal::{ClientDetails, ConnectionEvent, client_details, connection_events};
+use brokerd_engine::worker::{ClientDetails, ConnectionEvent};
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryClientEvent, QueryClientEvents, QueryClientSession, QueryNodeText};
@@ -19,23 +19,34 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_EVENTS: usize = 200;
 
 fn missing_node(node: &str, why: impl Into<String>) -> QueryNodeText {
-    let mut text = QueryNodeText::default();
-    (text.node, text.text) = (node.to_owned(), why.into());
+    let text = QueryNodeText { node: node.to_owned(), text: why.into(), ..QueryNodeText::default() };
     text
 }
 
 fn event_row(node: &str, event: ConnectionEvent) -> QueryClientEvent {
-    let mut row = QueryClientEvent::default();
-    (row.at, row.count, row.node, row.event) = (event.at, event.count.into(), node.to_owned(), event.event.to_owned());
-    (row.address, row.listener, row.reason) = (event.address, event.listener, event.reason);
-    row.cause = event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default();
+    let row = QueryClientEvent {
+        at: event.at,
+        count: event.count.into(),
+        node: node.to_owned(),
+        event: event.event.to_owned(),
+        address: event.address,
+        listener: event.listener,
+        reason: event.reason,
+        cause: event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default(),
+        ..QueryClientEvent::default()
+    };
     row
 }
 
 fn session_row(node: &str, details: ClientDetails) -> QueryClientSession {
-    let mut row = QueryClientSession::default();
-    (row.node, row.epoch, row.user) = (node.to_owned(), details.epoch, details.user);
-    (row.tenant, row.mountpoint) = (details.tenant, details.mountpoint);
+    let mut row = QueryClientSession {
+        node: node.to_owned(),
+        epoch: details.epoch,
+        user: details.user,
+        tenant: details.tenant,
+        mountpoint: details.mountpoint,
+        ..QueryClientSession::default()
+    };
     if let Some(cause) = details.end_cause {
         (row.disconnect_cause, row.disconnect_reason) = (cause.name().to_owned(), cause.text().to_owned());
     }
@@ -50,14 +61,14 @@ fn session_row(node: &str, details: ClientDetails) -> QueryClientSession {
 pub(super) async fn of_this_node(this: &ThisNode, client_id: &str) -> QueryClientEvents {
     let mut found = QueryClientEvents::default();
     let Some(workers) = this.outside.as_ref().map(|outside| &outside.workers) else { return found };
-    match connection_events(workers, client_id).await {
+    match workers.connection_events(client_id).await {
         Some((events, complete_since)) => {
             found.rows = events.into_iter().map(|event| event_row(this.name(), event)).collect();
             found.complete_since = complete_since;
         }
         None => found.missing_nodes.push(missing_node(this.name(), "its `node.connection_log_bytes` is 0")),
     }
-    let details = client_details(workers, &[client_id.into()]).await.pop();
+    let details = workers.client_details(&[client_id.into()]).await.pop();
     found.session = details.map(|(_, details)| session_row(this.name(), details));
     found
 }

@@ -1,6 +1,6 @@
 //! Lists and purges the queue of a client whose session is on this node.
 
-use brokerd_engine::internal::{QueueError, QueueListing, QueuedMessage, list_queue, purge_queue};
+use brokerd_engine::worker::{QueueError, QueueListing, QueuedMessage};
 use mqtt::publisher::Publisher;
 use mqtt::session::Stage;
 use proto::admin::{QueryPurged, QueryQueue, QueryQueuePage, QueryQueued};
@@ -20,22 +20,29 @@ pub(super) async fn list(this: &ThisNode, asked: &QueryQueuePage) -> Result<Quer
     let workers = &this.outside.as_ref().ok_or(QueueError::Missing)?.workers;
     let (max_messages, max_bytes) = (at_most(asked.limit.into(), MAX_ROWS), at_most(asked.max_bytes, MAX_BYTES));
     let listing = QueueListing { is_in_flight: asked.in_flight, after: asked.after, max_messages, max_bytes };
-    let page = list_queue(workers, &asked.client_id, listing).await?;
-    let mut queue = QueryQueue::default();
-    queue.rows = page.messages.iter().map(|queued| row(queued, asked.with_payloads)).collect();
-    (queue.has_more, queue.count) = (page.has_more, page.count as u64);
+    let page = workers.list_queue(&asked.client_id, listing).await?;
+    let queue = QueryQueue {
+        rows: page.messages.iter().map(|queued| row(queued, asked.with_payloads)).collect(),
+        has_more: page.has_more,
+        count: page.count as u64,
+        ..QueryQueue::default()
+    };
     Ok(queue)
 }
 
 fn row(queued: &QueuedMessage, with_payload: bool) -> QueryQueued {
-    let mut row = QueryQueued::default();
-    (row.position, row.qos, row.retain) = (queued.position, queued.qos as u32, queued.retain);
-    row.state = match queued.stage {
-        Stage::Queued => "queued",
-        Stage::Sent(_) => "sent",
-        Stage::Released(_) => "released",
-    }
-    .to_owned();
+    let mut row = QueryQueued {
+        position: queued.position,
+        qos: queued.qos as u32,
+        retain: queued.retain,
+        state: match queued.stage {
+            Stage::Queued => "queued",
+            Stage::Sent(_) => "sent",
+            Stage::Released(_) => "released",
+        }
+        .to_owned(),
+        ..QueryQueued::default()
+    };
     let Some(message) = &queued.message else { return row };
     let (payload, id) = (message.payload(), message.id);
     (row.topic, row.size) = (message.topic().to_owned(), payload.len() as u64);
@@ -50,15 +57,18 @@ fn row(queued: &QueuedMessage, with_payload: bool) -> QueryQueued {
 }
 
 pub(super) async fn purge(this: &ThisNode, client_id: &str) -> Result<QueryPurged, QueueError> {
-    let purged = purge_queue(&this.outside.as_ref().ok_or(QueueError::Missing)?.workers, client_id).await?;
+    let purged = this.outside.as_ref().ok_or(QueueError::Missing)?.workers.purge_queue(client_id).await?;
     tracing::info!(
         client = client_id,
         queued = purged.queued,
         in_flight = purged.in_flight,
         "an operator purged a queue"
     );
-    let mut answer = QueryPurged::default();
-    (answer.queued, answer.in_flight, answer.kept) =
-        (purged.queued as u64, purged.in_flight as u64, purged.kept as u64);
+    let answer = QueryPurged {
+        queued: purged.queued as u64,
+        in_flight: purged.in_flight as u64,
+        kept: purged.kept as u64,
+        ..QueryPurged::default()
+    };
     Ok(answer)
 }

@@ -61,7 +61,7 @@ pub(super) async fn submit(this: &ThisNode, change: QueryConditionalChange) -> R
     }
 }
 
-/// Skips the nodes that hang, are starting, or have an earlier version. It asks them without the change, which they
+/// Skips the nodes that hang, are starting, or do not know the request. It asks them without the change, which they
 /// could otherwise make after the timeout.
 async fn first_able_node(this: &ThisNode, change: &QueryConditionalChange) -> String {
     let members = this.members().into_iter().filter(can_answer).map(|member| member.name);
@@ -117,6 +117,5 @@ async fn current_etag(this: &ThisNode, resource: &Resource) -> Option<String> {
                 _ => None,
             }
         }
-        _ => None,
     }
 }

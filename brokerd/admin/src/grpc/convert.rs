@@ -35,6 +35,8 @@ pub(super) fn client(view: ClientView) -> wire::Client {
         epoch: view.epoch,
         kept: view.kept.into(),
         expires_in: view.expires_in,
+        tenant: Some(view.tenant),
+        disconnect_reason: view.end_cause.map(|cause| cause.name().to_owned()),
     }
 }
 

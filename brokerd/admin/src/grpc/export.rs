@@ -6,17 +6,15 @@ use std::time::Duration;
 
 use brokerd_access::identities::{BackupRow, Identities, settings};
 use brokerd_base::registry::LocalSessions;
-use brokerd_engine::internal::{
-    await_outdated_sessions, finish_recording, renew_recording, start_recording, unrecorded_moves,
-};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
-use proto::internal::RecordingStep;
-use store::archive::internal::{export_delayed, export_jobs, outbox_rows};
-use store::archive::{ExportChunk, Head, PartRequest, VERSION, export, export_identities};
+use proto::job_recording::RecordingStep;
+use store::archive::{
+    ExportChunk, Head, PartRequest, VERSION, export, export_delayed, export_identities, export_jobs, outbox_rows,
+};
 use tokio::time::Instant;
 
 use super::answer::{refusal, single_page};
@@ -108,22 +106,18 @@ impl UnsentTails {
 
 impl StoredData {
     pub(super) async fn export(&self, question: ExportQuestion, tables: ExportTables) -> NodeAnswer {
-        let is_first_version = question.version < VERSION.into();
-        let number = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
-        let part = number(question.part);
-        let parts = match (is_first_version, question.identities) {
-            (true, _) => number(question.parts),
-            (false, is_last) => part * u16::from(is_last),
-        };
-        let head = Head { part, parts, node: self.node.as_str().into() };
-        let version = if is_first_version { 1 } else { VERSION };
-        let wanted = PartRequest { version, head, since: question.since };
+        if question.version < VERSION.into() {
+            return refusal(&format!("this node writes archives of version {VERSION}: upgrade brokerctl"));
+        }
+        let part = u16::try_from(question.part).unwrap_or(u16::MAX);
+        let head = Head { part, parts: if question.identities { part } else { 0 }, node: self.node.as_str().into() };
+        let wanted = PartRequest { head, since: question.since };
         let recording = RecordingStep::decode(&wanted.since);
         if let Some((RecordingStep::Start, export)) = recording {
             // Under constant moves, some session may always be waiting for its new node.
-            let _ = tokio::time::timeout(OUTDATED_TIMEOUT, await_outdated_sessions(&self.workers)).await;
+            let _ = tokio::time::timeout(OUTDATED_TIMEOUT, self.workers.await_outdated_sessions()).await;
             let mark = self.mark_of_moves();
-            let is_without = self.store.is_none() || !start_recording(&self.workers, export).await;
+            let is_without = self.store.is_none() || !self.workers.start_recording(export).await;
             return single_page(Answer::Piece(Piece { is_without, mark, ..Piece::default() }));
         }
         let piece = match question.cursor.split_first() {
@@ -160,7 +154,7 @@ impl StoredData {
 
     async fn export_store(&self, wanted: &PartRequest, cursor: &[u8], has_table: bool) -> Result<ExportChunk, String> {
         let Some(store) = &self.store else {
-            if wanted.version == 1 || !has_table {
+            if !has_table {
                 return Err("`persistence.backend = memory` stores nothing to export".into());
             }
             let is_again = !wanted.since.is_empty();
@@ -187,15 +181,15 @@ impl StoredData {
     }
 
     fn mark_of_moves(&self) -> Vec<u8> {
-        unrecorded_moves(&self.workers).to_be_bytes().into()
+        self.workers.unrecorded_moves().to_be_bytes().into()
     }
 
     async fn export_jobs(&self, wanted: &PartRequest, step: RecordingStep, export: u64) -> Result<ExportChunk, String> {
         let Some(store) = self.store.as_ref().filter(|_| step == RecordingStep::Finish) else {
-            renew_recording(&self.workers, export);
+            self.workers.renew_recording(export);
             return Ok(ExportChunk { mark: self.mark_of_moves(), ..ExportChunk::default() });
         };
-        match finish_recording(&self.workers, export, outbox_rows(store)).await {
+        match self.workers.finish_recording(export, outbox_rows(store)).await {
             Ok(Some(jobs)) => Ok(ExportChunk { bytes: export_jobs(wanted, jobs), ..ExportChunk::default() }),
             Ok(None) => Ok(ExportChunk { is_unsettled: true, ..ExportChunk::default() }),
             Err(error) => Err(error.to_string()),

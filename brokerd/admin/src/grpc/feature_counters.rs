@@ -13,9 +13,11 @@ pub trait FeatureCounters: Send + Sync {
     fn totals(&self) -> Boxed<'_, Vec<(String, u64)>>;
 }
 
-/// The reference is weak, because the source holds the node.
-pub fn show_counters(node: &ThisNode, source: Weak<dyn FeatureCounters>) {
-    let _ = node.feature_counters.set(source);
+impl ThisNode {
+    /// The reference is weak, because the source holds the node.
+    pub fn show_counters(&self, source: Weak<dyn FeatureCounters>) {
+        let _ = self.feature_counters.set(source);
+    }
 }
 
 pub(super) async fn all_counters(node: &ThisNode) -> Numbers {

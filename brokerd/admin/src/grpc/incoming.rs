@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::sockets::Sockets;
 use brokerd_engine::listener::Service;
-use counters::internal::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -87,7 +86,7 @@ impl Stream for Incoming {
             };
             match self.permits.clone().try_acquire_owned() {
                 Ok(permit) => return Poll::Ready(Some(Ok(Connection::new(io, caller, permit)))),
-                Err(_) => self.counters.count(Counter::AcceptRefused),
+                Err(_) => self.counters.inc(Counter::AcceptRefused),
             }
         }
     }

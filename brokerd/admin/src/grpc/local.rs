@@ -137,7 +137,6 @@ pub trait Local: Send + Sync {
         Box::pin(std::future::ready(None))
     }
     /// A digest for each key of the configuration that decides access.
-    #[doc(hidden)]
     fn access_digests(&self) -> Boxed<'_, BTreeMap<String, Vec<u8>>> {
         Box::pin(std::future::ready(BTreeMap::new()))
     }

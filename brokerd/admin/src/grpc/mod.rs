@@ -13,7 +13,6 @@ mod bans;
 mod bridges;
 mod caller;
 mod capacity;
-mod client_details;
 mod client_events;
 mod client_queue;
 mod cluster_ops;
@@ -27,10 +26,11 @@ mod import;
 mod incoming;
 mod local;
 mod nodes;
+mod operation;
 mod page;
-mod permissions;
 mod query;
 mod reload;
+mod requests;
 mod role;
 mod routes;
 mod rule_api;
@@ -56,7 +56,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use access_change::{AccessChange, Outcome};
 pub use answer::{NodeInfo, ThisNode};
 pub use asker::{ApplyFn, Asker, Dashboard, Parts};
@@ -65,16 +64,17 @@ use brokerd_base::metrics::Counters;
 use brokerd_config as config;
 use brokerd_engine::listener::Service;
 pub use cluster_ops::{Doctor, Listing, Outside, ReloadSecrets};
-#[doc(hidden)]
 pub use conditional::{etag_of_ban, etag_of_rows, etag_of_rule};
 pub use export::UnsentTails;
 pub use import::{Import, Imported, Spool};
 pub use local::{Gauge, Listener, ListenersView, Local, LocalParts, Order, ReloadAccess};
 pub use nodes::Nodes;
+pub use operation::Operation;
 use proto::admin::admin_server::AdminServer;
 use proto::admin::query_server::QueryServer;
 use proto::endpoint::Endpoint;
 pub use reload::{ReloadMode, Reloaded, Reloading};
+pub use requests::summarize;
 pub use role::{Need, Role};
 pub use rule_api::RuleControl;
 pub use socket::StartError;
@@ -86,7 +86,9 @@ use tonic::transport::Server;
 use tower::Service as _;
 
 pub use self::alarm_history::AlarmHistory;
-pub use crate::compat::in_grpc::*;
+pub use feature_counters::FeatureCounters;
+pub use set_aside::count_set_aside;
+pub use stored_config::{ConfigAccess, ConfigControl, LINK_USER};
 
 /// Limit for a request, in bytes. A client id alone can have 65,535.
 const MAX_REQUEST: usize = 256 * 1024;
@@ -146,15 +148,7 @@ pub async fn try_bind(listen: &config::Endpoint, runtime_dir: &Path) -> Result<(
 ///
 /// # Errors
 /// If the endpoint is in use or cannot be created. The message names `admin.listen` and its value.
-pub async fn serve(parts: AdminParts) -> Result<Admin, StartError> {
-    serve_with(parts, None).await
-}
-
-/// Like [`serve`], with a certificate, which is required for addresses that other machines can reach.
-///
-/// # Errors
-/// Like [`serve`].
-pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<Admin, StartError> {
+pub async fn serve(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<Admin, StartError> {
     let bound = socket::bind(&parts.listen, &parts.runtime_dir, tls.is_some()).await?;
     if let Some(nodes) = &parts.nodes {
         parts.this_node.set_nodes(nodes);
@@ -184,7 +178,6 @@ pub async fn serve_with(parts: AdminParts, tls: Option<Arc<Service>>) -> Result<
 }
 
 /// Lets a caller distinguish an invalid name from other refusals of a command.
-#[doc(hidden)]
 pub fn check_user_name(name: &str) -> Result<(), brokerd_access::identities::BadName> {
     brokerd_access::identities::Key::new(brokerd_access::identities::Kind::Identity, name).map(drop)
 }

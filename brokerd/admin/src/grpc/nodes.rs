@@ -21,7 +21,6 @@ pub trait Nodes: Send + Sync {
     fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>>;
     /// Leaves the cluster, forgets the seeds, and continues as a single node.
     fn leave(&self) -> Boxed<'_, Result<(), String>>;
-    #[doc(hidden)]
     fn inventory(&self) -> Boxed<'_, proto::admin::QueryInventory> {
         Box::pin(std::future::ready(proto::admin::QueryInventory::default()))
     }

@@ -1,4 +1,4 @@
-//! The gRPC service `Query`: requests to a single node. Its protobuf messages can gain new fields.
+//! The gRPC service `Query`: requests with a single answer.
 
 use std::time::Duration;
 
@@ -12,12 +12,11 @@ use tonic::{Request, Response, Status};
 
 use super::answer::ThisNode;
 use super::caller::{Grant, Principal};
-use super::permissions::AuditDetails;
+use super::operation::Reach;
 use super::role::Need;
 use super::service::Service;
 use super::{
-    access_differences, authz, client_details, client_events, client_queue, conditional, set_aside, sparkplug_views,
-    stored_config, tenants,
+    access_differences, authz, client_events, client_queue, conditional, requests, set_aside, sparkplug_views, tenants,
 };
 use crate::history::SearchError;
 
@@ -34,59 +33,25 @@ impl Query for Service {
     async fn ask(&self, request: Request<QueryRequest>) -> Result<Response<QueryReply>, Status> {
         let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
         let request = request.into_inner();
-        let (need, question) = match &request.question {
-            Some(question @ Question::Access(_)) => (Need::Secure, question),
-            Some(question @ Question::ClientQueue(page)) if page.with_payloads => (Need::Operate, question),
-            Some(question @ Question::ClientPurge(_)) => (Need::Operate, question),
-            Some(
-                question @ (Question::Refusals(_)
-                | Question::ClientEvents(_)
-                | Question::ClientQueue(_)
-                | Question::Tenants(_)
-                | Question::Histories(_)
-                | Question::Inventory(_)
-                | Question::Stores(_)
-                | Question::ClientDetails(_)),
-            ) => (Need::See, question),
-            Some(question @ (Question::Rebalance(_) | Question::History(_) | Question::Sparkplug(_))) => {
-                (Need::Operate, question)
-            }
-            Some(question @ (Question::StoreExport(_) | Question::StoreDelete(_))) => (Need::Govern, question),
-            Some(question @ (Question::Units(_) | Question::TenantDeletion(_))) => (Need::See, question),
-            Some(question @ (Question::ConfigChange(_) | Question::BridgeProbe(_) | Question::TenantData(_))) => {
-                (Need::Govern, question)
-            }
-            _ => return Err(Status::unimplemented(UNSUPPORTED)),
-        };
-        let mut details = AuditDetails::default();
-        let change = match question {
-            Question::Rebalance(_) => Some(("rebalance start", String::new())),
-            Question::StoreExport(asked) if asked.cursor.is_empty() && asked.offset == 0 => {
-                Some(("stores export", asked.id.clone()))
-            }
-            Question::ClientPurge(id) => Some(("clients purge", id.clone())),
-            Question::StoreDelete(id) => Some(("stores delete", id.clone())),
-            Question::ConfigChange(change) => stored_config::audited_change(change).map(|(change, names)| {
-                details = names;
-                change
-            }),
-            _ => None,
-        };
+        let question = request.question.as_ref().ok_or_else(|| Status::unimplemented(UNSUPPORTED))?;
+        let intent = requests::of_query(question).ok_or_else(|| Status::unimplemented(UNSUPPORTED))?;
+        let operation = intent.operation;
         // brokerctl finds the node of a client, so a search for the client's id must not need it.
         let node = if matches!(question, Question::ClientPurge(_)) { "" } else { &request.node };
-        let entry = self.pending_audit_entry(&who, change, details, node);
+        let entry = self.pending_audit_entry(&who, intent, node);
         let mut reply = async {
             grant.check()?;
-            who.authorize(need)?;
-            match question {
-                Question::Units(_) if !request.node.is_empty() => self.ask_node(&request, question).await,
-                Question::Units(_)
-                | Question::ConfigChange(_)
-                | Question::BridgeProbe(_)
-                | Question::TenantData(_)
-                | Question::TenantDeletion(_) => self.ask_stored_config(&who, question).await,
-                _ => self.ask_node(&request, question).await,
-            }
+            who.authorize(operation.need())?;
+            let answer = match operation.reach() {
+                Reach::Cluster => self.ask_cluster(&who, &request, question).await,
+                Reach::CalledNode => self.ask_stored_config(&who, question).await,
+                // Only the called node knows whether the caller may write.
+                Reach::Chosen if matches!(question, Question::Units(_)) && request.node.is_empty() => {
+                    self.ask_stored_config(&who, question).await
+                }
+                Reach::Chosen => self.ask_node(&request, question).await,
+            };
+            answer.map(|answer| Response::new(QueryReply { answer: Some(answer) }))
         }
         .await;
         if let Some(entry) = entry {
@@ -101,54 +66,50 @@ impl Query for Service {
         if let Ok(Some(Answer::Units(units))) = reply.as_mut().map(|reply| &mut reply.get_mut().answer)
             && !who.role.may(Need::Govern)
         {
-            brokerd_config::internal::hide_templates(units);
+            brokerd_config::stored::hide_templates(units);
         }
         reply
     }
 }
 
 impl Service {
-    async fn ask_stored_config(&self, who: &Principal, question: &Question) -> Result<Response<QueryReply>, Status> {
+    async fn ask_stored_config(&self, who: &Principal, question: &Question) -> Result<Answer, Status> {
         let access = self.this.config_access(&who.name, who.is_local);
         let answer = access.ask(question.clone()).await.map_err(Status::permission_denied)?;
-        let mut reply = QueryReply::default();
-        reply.answer = Some(answer.ok_or_else(|| Status::unimplemented(UNSUPPORTED))?);
-        if let Some(Answer::Units(units)) = &mut reply.answer {
+        let mut answer = answer.ok_or_else(|| Status::unimplemented(UNSUPPORTED))?;
+        if let Answer::Units(units) = &mut answer {
             units.is_writable = access.is_writer() && who.role.may(Need::Govern);
         }
-        Ok(Response::new(reply))
+        Ok(answer)
     }
 
-    /// `None` for a question to a single node.
-    async fn ask_cluster(&self, question: &Question) -> Result<Option<Answer>, Status> {
+    async fn ask_cluster(
+        &self,
+        who: &Principal,
+        request: &QueryRequest,
+        question: &Question,
+    ) -> Result<Answer, Status> {
         let to_status = |error| match error {
             SearchError::Invalid(why) => Status::invalid_argument(why),
             SearchError::NoHistory(why) => Status::not_found(why),
             SearchError::Unavailable(..) => Status::unavailable(error.to_string()),
         };
-        Ok(Some(match (question, self.this.histories()) {
-            (Question::Tenants(page), _) if page.whole_cluster => {
-                Answer::Tenants(tenants::of_cluster(&self.this, page).await)
+        Ok(match (question, self.this.histories()) {
+            (Question::Tenants(_), _) if !request.node.is_empty() => {
+                return Err(Status::invalid_argument("`whole_cluster` and `node` cannot be combined"));
             }
+            (Question::Tenants(page), _) => Answer::Tenants(tenants::of_cluster(&self.this, page).await),
             (Question::ClientEvents(id), _) => Answer::ClientEvents(client_events::of_cluster(&self.this, id).await),
             (Question::Histories(_), Some(histories)) => Answer::Histories(histories.list().await),
             (Question::History(search), Some(histories)) => {
                 Answer::History(histories.search(search).await.map_err(to_status)?)
             }
-            _ => return Ok(None),
-        }))
+            _ => self.ask_stored_config(who, question).await?,
+        })
     }
 
-    async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Response<QueryReply>, Status> {
+    async fn ask_node(&self, request: &QueryRequest, question: &Question) -> Result<Answer, Status> {
         let name = &request.node;
-        if matches!(question, Question::Tenants(page) if page.whole_cluster) && !name.is_empty() {
-            return Err(Status::invalid_argument("`whole_cluster` and `node` cannot be combined"));
-        }
-        if let Some(answer) = self.ask_cluster(question).await? {
-            let mut reply = QueryReply::default();
-            reply.answer = Some(answer);
-            return Ok(Response::new(reply));
-        }
         let reply = if name.is_empty() || name == self.this.name() {
             reply(&self.this, question).await
         } else {
@@ -160,7 +121,7 @@ impl Service {
         };
         match reply.answer {
             None | Some(Answer::Unknown(_)) => Err(Status::unimplemented(UNSUPPORTED)),
-            Some(_) => Ok(Response::new(reply)),
+            Some(answer) => Ok(answer),
         }
     }
 }
@@ -175,8 +136,7 @@ pub(super) async fn ask_member(
     let reply = if node == this.name() {
         reply(this, &question).await
     } else {
-        let mut request = QueryRequest::default();
-        request.question = Some(question);
+        let request = QueryRequest { question: Some(question), ..QueryRequest::default() };
         let nodes = this.nodes().ok_or("this node has no cluster")?;
         // The cluster has its own deadline, which may be later.
         let asked = tokio::time::timeout(timeout, nodes.ask(node, request.encode_to_vec().into(), timeout)).await;
@@ -191,15 +151,11 @@ pub(super) async fn ask_member(
 }
 
 pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
-    let mut reply = QueryReply::default();
-    reply.answer = Some(match question {
+    let answer = match question {
         Question::Access(access) => {
             authz::decide(&*this.local, &this.settings(), access).await.map_or_else(Answer::Error, Answer::Access)
         }
         Question::AccessDigests(_) => Answer::AccessDigests(access_differences::of_this_node(this).await),
-        Question::ClientDetails(clients) => {
-            client_details::page(this, &clients.ids).await.map_or_else(Answer::Error, Answer::ClientDetails)
-        }
         Question::LocalClientEvents(id) => Answer::ClientEvents(client_events::of_this_node(this, id).await),
         Question::ClientQueue(page) => {
             client_queue::list(this, page).await.map_or_else(|why| Answer::Error(why.to_string()), Answer::ClientQueue)
@@ -217,8 +173,10 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             set_aside::answer(this, question.clone()).await.unwrap_or_else(Answer::Error)
         }
         Question::Refusals(client_id) => {
-            let mut refusals = QueryRefusals::default();
-            refusals.rows = this.local.refusals(client_id).await.into_iter().map(refusal_row).collect();
+            let refusals = QueryRefusals {
+                rows: this.local.refusals(client_id).await.into_iter().map(refusal_row).collect(),
+                ..QueryRefusals::default()
+            };
             Answer::Refusals(refusals)
         }
         Question::Sparkplug(query) => {
@@ -242,8 +200,8 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             answer
         }
         _ => Answer::Unknown(UNSUPPORTED.into()),
-    });
-    reply
+    };
+    QueryReply { answer: Some(answer) }
 }
 
 async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Result<(), &'static str> {
@@ -266,9 +224,14 @@ async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Resu
 }
 
 fn refusal_row(refused: RefusedRequest) -> QueryRefusal {
-    let mut row = QueryRefusal::default();
-    (row.at, row.count) = (refused.at, refused.count);
-    (row.action, row.topic) = (refused.action.into(), refused.topic.into());
-    (row.result, row.cause) = (refused.result.into(), refused.cause.into());
+    let row = QueryRefusal {
+        at: refused.at,
+        count: refused.count,
+        action: refused.action.into(),
+        topic: refused.topic.into(),
+        result: refused.result.into(),
+        cause: refused.cause.into(),
+        ..QueryRefusal::default()
+    };
     row
 }

@@ -8,41 +8,30 @@ use brokerd_base::registry::Boxed;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AuditRow, Client, NodeAnswer, NodeQuestion, Select, Subscription};
-use proto::internal::{CLIENT_ROWS, ClientRow};
 use proto::lists::{AUDIT, BANS, CLIENTS, Filter, List, Order, RETAINED, Rows, SESSIONS, SUBSCRIPTIONS, TOPICS};
 use tokio::time::Instant;
 
 use super::answer::{ThisNode, refusal};
+use super::fanout;
 use super::page::{MAX_PAGE_BYTES, MAX_PAGE_ROWS};
 use super::topics::NameFilter;
-use super::{client_details, fanout};
 
 /// The longest time spent on one answer, because the caller waits and the node has other work.
 const TIME_BUDGET: Duration = Duration::from_millis(250);
 
-/// Adds the fields that the released rows of a list lack.
-type CompleteRows<R> = for<'a> fn(&'a ThisNode, &'a mut [R]) -> Boxed<'a, ()>;
-
 impl ThisNode {
-    /// Returns the selected rows. `None` if this version does not know a column or an operator. The caller then gets
-    /// all rows.
+    /// Returns the selected rows. `None` for a short list, which the caller filters.
     pub(super) async fn select_rows(&self, question: &Question, select: &Select) -> Option<NodeAnswer> {
         match select.list.as_str() {
             // Reading the pages would delete the messages.
             _ if matches!(question, Question::RetainerClean(_)) => Some(refusal("what is removed is not selected so")),
-            "audit" => self.filter_and_sort(&AUDIT, question, select, Some(audit_stub), None).await,
-            "clients" if ClientRow::are_details_selected(select) => {
-                let stub = |client_id: &str| client_stub(client_id).into();
-                self.filter_and_sort(&CLIENT_ROWS, question, select, Some(stub), Some(client_details::complete)).await
-            }
-            "clients" => self.filter_and_sort(&CLIENTS, question, select, Some(client_stub), None).await,
-            "sessions" => self.filter_and_sort(&SESSIONS, question, select, Some(client_stub), None).await,
-            "subscriptions" => {
-                self.filter_and_sort(&SUBSCRIPTIONS, question, select, Some(subscription_stub), None).await
-            }
-            "topics" => self.filter_and_sort(&TOPICS, question, select, None, None).await,
-            "bans" => self.filter_and_sort(&BANS, question, select, None, None).await,
-            "retained" => self.filter_and_sort(&RETAINED, question, select, None, None).await,
+            "audit" => self.filter_and_sort(&AUDIT, question, select, Some(audit_stub)).await,
+            "clients" => self.filter_and_sort(&CLIENTS, question, select, Some(client_stub)).await,
+            "sessions" => self.filter_and_sort(&SESSIONS, question, select, Some(client_stub)).await,
+            "subscriptions" => self.filter_and_sort(&SUBSCRIPTIONS, question, select, Some(subscription_stub)).await,
+            "topics" => self.filter_and_sort(&TOPICS, question, select, None).await,
+            "bans" => self.filter_and_sort(&BANS, question, select, None).await,
+            "retained" => self.filter_and_sort(&RETAINED, question, select, None).await,
             _ => None,
         }
     }
@@ -54,11 +43,11 @@ impl ThisNode {
         question: &Question,
         select: &Select,
         named: Option<fn(&str) -> R>,
-        complete: Option<CompleteRows<R>>,
     ) -> Option<NodeAnswer> {
         let mut question = question.clone();
-        let filter = Filter::parse(list, &select.filters).ok()?;
-        let order = Order::parse(list, &select.sort).ok()?;
+        let (Ok(filter), Ok(order)) = (Filter::parse(list, &select.filters), Order::parse(list, &select.sort)) else {
+            return Some(refusal("this node does not know a column or an operator of the selection"));
+        };
         let first = usize::try_from(select.first).ok().filter(|first| *first > 0).unwrap_or(usize::MAX);
         let (begun, node) = (Instant::now(), self.name());
         let is_wanted = named.and_then(|row| name_filter(list, select, row));
@@ -74,10 +63,7 @@ impl ThisNode {
                 return Some(page);
             }
             let before = rows.len();
-            let mut found = page.answer.map(R::of).unwrap_or_default();
-            if let Some(complete) = complete {
-                complete(self, &mut found).await;
-            }
+            let found = page.answer.map(R::of).unwrap_or_default();
             rows.extend(found.into_iter().filter(|row| filter.matches(row, node)));
             matched += (rows.len() - before) as u64;
             if rows.len() > first {

@@ -23,8 +23,9 @@ use super::audit_log::PendingAuditEntry;
 use super::caller::{Grant, Principal};
 use super::fanout::Fanout;
 use super::nodes::Nodes;
-use super::role::Need;
-use super::{convert, import, permissions};
+use super::operation::Operation;
+use super::requests::Intent;
+use super::{convert, import, requests};
 
 /// Limit for unread pages. Until the caller reads them, no node is asked for more.
 const BUFFERED_PAGES: usize = 2;
@@ -48,9 +49,9 @@ impl Admin for Service {
         let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
         let request = request.into_inner();
         let question = request.question.as_ref().and_then(|question| question.question.as_ref());
-        let (need, change) = question.map_or((Need::See, None), permissions::classify);
-        let more = question.filter(|_| change.is_some()).map(permissions::audit_details).unwrap_or_default();
-        let entry = self.pending_audit_entry(&who, change, more, &request.node);
+        let intent = question.map_or_else(|| Operation::Read.into(), requests::of_question);
+        let need = intent.operation.need();
+        let entry = self.pending_audit_entry(&who, intent, &request.node);
         let entry = entry.map(|entry| entry.describing(question.and_then(AccessChange::requested)));
         let access = self.this.config_access(&who.name, who.is_local);
         let guarded = question.map_or(Ok(()), |question| access.authorize(question)).map_err(Status::permission_denied);
@@ -86,14 +87,13 @@ impl Admin for Service {
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let subject = request.get_ref().seed.clone();
-        self.run_audited(request, ("cluster join", subject), |request| self.join_via(request.seed)).await
+        self.run_audited(request, Operation::ClusterJoin.on(subject), |request| self.join_via(request.seed)).await
     }
 
     async fn import(&self, request: Request<Streaming<Piece>>) -> Result<Response<ImportReply>, Status> {
-        let change = ("data import", String::new());
         let (who, grant) = (Principal::from_request(&request)?, Grant::from_request(&request)?);
         let access = self.this.config_access(&who.name, who.is_local);
-        self.run_audited(request, change, |pieces| async {
+        self.run_audited(request, Operation::DataImport.into(), |pieces| async {
             let to = self.this.import().ok_or_else(|| Status::failed_precondition("this node has no store"))?;
             import::import(to, pieces, access, &grant).await
         })
@@ -101,20 +101,14 @@ impl Admin for Service {
     }
 
     async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
-        self.run_audited(request, ("cluster leave", String::new()), |_| self.leave_cluster()).await
+        self.run_audited(request, Operation::ClusterLeave.into(), |_| self.leave_cluster()).await
     }
 }
 
 impl Service {
     /// Prepares the entry for the audit log, if the request changes anything.
-    pub(super) fn pending_audit_entry(
-        &self,
-        who: &Principal,
-        change: Option<permissions::Change>,
-        more: permissions::AuditDetails,
-        node: &str,
-    ) -> Option<PendingAuditEntry> {
-        Some(PendingAuditEntry::new(self.this.audit.clone()?, who, change?, more, node))
+    pub(super) fn pending_audit_entry(&self, who: &Principal, intent: Intent, node: &str) -> Option<PendingAuditEntry> {
+        Some(PendingAuditEntry::new(self.this.audit.clone()?, who, intent.operation.action()?, intent, node))
     }
 
     /// A link whose login ends with the caller's token. Other nodes are not asked, because they do not know the caller.
@@ -129,18 +123,17 @@ impl Service {
         Ok(parts.map(|part| AskPart { node: name.to_owned(), part: Some(part) }))
     }
 
-    /// Executes and records a request that only administrators may make.
+    /// Executes and records a request.
     async fn run_audited<Q, A, F: Future<Output = Result<A, Status>>>(
         &self,
         request: Request<Q>,
-        change: permissions::Change,
+        intent: Intent,
         change_it: impl FnOnce(Q) -> F,
     ) -> Result<Response<A>, Status> {
         let who = Principal::from_request(&request)?;
-        let pending_audit_entry =
-            self.pending_audit_entry(&who, Some(change), permissions::AuditDetails::default(), "");
-        let done = match Grant::from_request(&request).and_then(|grant| grant.check()).and(who.authorize(Need::Govern))
-        {
+        let need = intent.operation.need();
+        let pending_audit_entry = self.pending_audit_entry(&who, intent, "");
+        let done = match Grant::from_request(&request).and_then(|grant| grant.check()).and(who.authorize(need)) {
             Ok(()) => change_it(request.into_inner()).await,
             Err(status) => Err(status),
         };

@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::alarms::{AlarmCause, Board, Description};
-use brokerd_base::internal::blocking_future;
+use brokerd_base::blocking_future;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryStore, QueryStoreChunk, QueryStoreExport, QueryStores};
-use store::ReplicaStore;
-use store::archive::internal::export_replica;
-use store::archive::{ArchiveError, ExportChunk};
-use store::internal::SetAsideStore;
+use store::archive::{ArchiveError, ExportChunk, export_replica};
+use store::{ReplicaStore, SetAsideStore};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -22,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The store of an abandoned export is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ANSWER_BYTES: usize = 512 << 10;
-/// A rollback can make a node change from the first directory to the second.
+/// A file of the operator can make a node change from the first directory to the second.
 const DIRECTORIES: [&str; 2] = ["replicas", "replicas.brokerd"];
 
 /// All methods may block.
@@ -42,17 +40,19 @@ struct OpenStore {
     used_at: Instant,
 }
 
-/// Lets a node answer `brokerctl stores`. The future keeps the alarm current until it is dropped.
-pub fn watch_set_aside(this: &ThisNode, data_dir: &Path, alarms: Arc<Board>) -> impl Future<Output = ()> + use<> {
-    let stores =
-        SetAsideStores { node: this.name().into(), data_dir: data_dir.into(), alarms, exported: Mutex::default() };
-    let stores = this.set_aside.get_or_init(|| Arc::new(stores)).clone();
-    async move {
-        loop {
-            let stores = stores.clone();
-            // A panic was reported where it happened.
-            let _ = blocking_future(Box::pin(async move { stores.check().await })).await;
-            sleep(CHECK_INTERVAL).await;
+impl ThisNode {
+    /// Lets a node answer `brokerctl stores`. The future keeps the alarm current until it is dropped.
+    pub fn watch_set_aside(&self, data_dir: &Path, alarms: Arc<Board>) -> impl Future<Output = ()> + use<> {
+        let stores =
+            SetAsideStores { node: self.name().into(), data_dir: data_dir.into(), alarms, exported: Mutex::default() };
+        let stores = self.set_aside.get_or_init(|| Arc::new(stores)).clone();
+        async move {
+            loop {
+                let stores = stores.clone();
+                // A panic was reported where it happened.
+                let _ = blocking_future(Box::pin(async move { stores.check().await })).await;
+                sleep(CHECK_INTERVAL).await;
+            }
         }
     }
 }
@@ -89,8 +89,7 @@ impl SetAsideStores {
     async fn check(&self) -> QueryStores {
         let mut exported = self.exported.lock().await;
         exported.take_if(|open| open.used_at.elapsed() >= IDLE_TIMEOUT);
-        let mut stores = QueryStores::default();
-        stores.rows = list(&self.data_dir).map(to_row).collect();
+        let mut stores = QueryStores { rows: list(&self.data_dir).map(to_row).collect(), ..QueryStores::default() };
         stores.rows.sort_by_key(|row| row.since);
         self.alarms.report("set_aside", alarm(&self.node, &stores.rows).into_iter().collect(), Instant::now());
         stores
@@ -128,8 +127,10 @@ impl OpenStore {
         };
         let rest =
             usize::try_from(asked.offset).ok().and_then(|at| chunk.bytes.get(at..)).ok_or(ArchiveError::Cursor)?;
-        let mut answer = QueryStoreChunk::default();
-        answer.archive = rest[..rest.len().min(MAX_ANSWER_BYTES)].to_vec();
+        let mut answer = QueryStoreChunk {
+            archive: rest[..rest.len().min(MAX_ANSWER_BYTES)].to_vec(),
+            ..QueryStoreChunk::default()
+        };
         let mut next = asked.clone();
         if rest.len() > MAX_ANSWER_BYTES {
             next.offset += MAX_ANSWER_BYTES as u64;
@@ -145,11 +146,13 @@ impl OpenStore {
 }
 
 fn to_row(store: SetAsideStore) -> QueryStore {
-    let mut row = QueryStore::default();
-    row.bytes = store.bytes();
-    row.since = store.since;
-    row.reason = store.reason;
-    row.id = store.id;
+    let row = QueryStore {
+        bytes: store.bytes(),
+        since: store.since,
+        reason: store.reason,
+        id: store.id,
+        ..QueryStore::default()
+    };
     row
 }
 

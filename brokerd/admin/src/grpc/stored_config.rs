@@ -6,15 +6,12 @@ use std::sync::Arc;
 
 use brokerd_access::identities::{Identities, settings};
 use brokerd_base::registry::Boxed;
-use brokerd_config::internal::TENANT_PREFIX;
 use brokerd_config::{Running, printable};
 use proto::admin::admin_order::What;
-use proto::admin::query_edit::Action;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
-use proto::admin::{AdminOrder, QueryConfigChange, node_question};
+use proto::admin::{AdminOrder, node_question};
 
-use super::permissions::{AuditDetails, Change, summarize};
 
 /// The name under which a link of `brokerctl dashboard` logs in.
 pub const LINK_USER: &str = "brokerctl";
@@ -34,7 +31,7 @@ pub trait ConfigControl: Send + Sync {
 
 /// The stored configuration, as an authenticated caller may use it. The role of the caller is checked elsewhere.
 pub struct ConfigAccess {
-    /// `None` in a program that cannot reload its configuration.
+    /// `None` while the node starts or stops.
     pub(super) control: Option<Arc<dyn ConfigControl>>,
     pub(super) caller: String,
     /// Whether the caller is root or the broker's user on this machine, who can also edit its files.
@@ -109,26 +106,4 @@ impl ConfigAccess {
         }
         Ok(())
     }
-}
-
-/// `None` for a dry run. Values are left out, because they can be secrets.
-pub(super) fn audited_change(change: &QueryConfigChange) -> Option<(Change, AuditDetails)> {
-    let first = change.edits.first().filter(|_| !change.is_dry_run)?;
-    let action = match (first.action(), first.key.split('.').next().unwrap_or_default()) {
-        (Action::Remove, _) => "conf unset",
-        (Action::Rollback, _) => "conf rollback",
-        (Action::Create, "bridges") => "bridges add",
-        (Action::Create, "history") => "histories add",
-        (Action::Create, "tenants") => "tenants add",
-        (Action::Delete, "bridges") => "bridges delete",
-        (Action::Delete, "history") => "histories delete",
-        (Action::Delete, "tenants") => "tenants delete",
-        _ => "conf set",
-    };
-    let names: Vec<String> = change.edits.iter().map(|edit| edit.key.clone()).collect();
-    let subject = summarize(names.iter());
-    // A search finds the only key by the subject, so the name is free for the tenant.
-    let tenant = subject.strip_prefix(TENANT_PREFIX).filter(|_| names.len() == 1);
-    let names = tenant.map_or(names, |tenant| vec![tenant.to_owned()]);
-    Some(((action, subject), AuditDetails { names, detail: String::new() }))
 }

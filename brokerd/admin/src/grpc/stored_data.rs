@@ -116,7 +116,7 @@ impl StoredData {
 
     /// A moving session counts as not found, because its other node may make the change.
     async fn unchanged_session(&self, client_id: &str) -> NodeAnswer {
-        let is_moving = brokerd_engine::internal::has_client(&self.workers, client_id).await;
+        let is_moving = self.workers.has_client(client_id).await;
         command_result(false, is_moving.then_some("the session is moving to another node: try again"))
     }
 }

@@ -9,7 +9,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-pub use crate::compat::in_health::*;
 use brokerd_base::metrics::Histogram;
 use brokerd_base::registry::Boxed;
 use brokerd_base::sockets::Sockets;

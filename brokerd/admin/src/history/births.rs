@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::task::Poll;
 
+use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{HistoryError, HistoryHandle};
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use sparkplug::{Kind, Topic};
 use tokio::time::Instant;

@@ -51,8 +51,7 @@ mod tests {
     fn scan(times: &[u64], mut left: Range<u64>, most: usize, newest_first: bool) -> QueryHistoryScanned {
         let mut scanned = QueryHistoryScanned::default();
         for seq in std::iter::from_fn(|| if newest_first { left.next_back() } else { left.next() }).take(most) {
-            let mut row = QueryRecorded::default();
-            (row.seq, row.at) = (seq, times[seq as usize]);
+            let row = QueryRecorded { seq, at: times[seq as usize], ..QueryRecorded::default() };
             scanned.rows.extend(Some(row).filter(|row| row.at > 0));
         }
         (scanned.from_seq, scanned.to_seq) = (left.start, left.end);

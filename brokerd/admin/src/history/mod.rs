@@ -72,14 +72,12 @@ impl Histories {
         }
     }
 
-    /// A node of an earlier version gives no answer that fits the question.
     async fn ask(&self, node: &str, question: Question, timeout: Duration) -> Result<Option<Answer>, String> {
         let asking = async {
             let Some(cluster) = self.cluster.as_ref().filter(|_| node != self.node) else {
                 return Ok(self.answer(&question).await);
             };
-            let mut request = QueryRequest::default();
-            request.question = Some(question);
+            let request = QueryRequest { question: Some(question), ..QueryRequest::default() };
             let reply =
                 cluster.ask(node, request.encode_to_vec().into(), timeout).await.map_err(|it| it.to_string())?;
             QueryReply::decode(reply)

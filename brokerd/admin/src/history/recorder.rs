@@ -166,8 +166,8 @@ impl Histories {
     /// For a history without a section on this node. If no node has one, its messages stay until they are too old.
     async fn follow_other_nodes(self: &Arc<Self>, status: HistoryStatus) {
         let (history, mut survey) = (self.workers.history(&status.name), self.survey(|_| false).await);
-        let mut wanted = History::default();
-        (wanted.name, wanted.keep, wanted.max_bytes) = (status.name, status.keep, status.max_bytes);
+        let mut wanted =
+            History { name: status.name, keep: status.keep, max_bytes: status.max_bytes, ..History::default() };
         if let Some((_, section)) = survey.configured.remove(&wanted.name) {
             wanted.filters = section.filters.into_iter().map(|it| it.filter).collect();
             (wanted.keep, wanted.max_bytes) = (Duration::from_millis(section.keep_ms), section.max_bytes);

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::task::Poll;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{HistoryError, HistoryMessage};
-use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, topic};
 use prost::Message as _;

@@ -21,7 +21,6 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(3);
 const NO_NODE: &str = "its node is down, or it is starting or moving";
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum SearchError {
     #[error("{0}")]
     Invalid(String),
@@ -40,10 +39,15 @@ impl Histories {
         if cursor.parts.is_empty() {
             cursor.parts = histories.iter().map(|it| (it.name.clone(), 0..u64::MAX)).collect();
         }
-        let mut scan = QueryHistoryScan::default();
-        (scan.filter, scan.client_id) = (search.filter.clone(), search.client_id.clone());
-        (scan.since, scan.until, scan.newest_first) = (cursor.since, cursor.until, search.newest_first);
-        scan.limit = if search.limit == 0 { MAX_ROWS } else { search.limit.min(MAX_ROWS) };
+        let mut scan = QueryHistoryScan {
+            filter: search.filter.clone(),
+            client_id: search.client_id.clone(),
+            since: cursor.since,
+            until: cursor.until,
+            newest_first: search.newest_first,
+            limit: if search.limit == 0 { MAX_ROWS } else { search.limit.min(MAX_ROWS) },
+            ..QueryHistoryScan::default()
+        };
         let mut requests = JoinSet::new();
         for (place, (history, (name, left))) in histories.iter().zip(&cursor.parts).enumerate() {
             (scan.name, scan.from_seq, scan.to_seq) = (name.clone(), left.start, left.end);

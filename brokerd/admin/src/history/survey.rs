@@ -45,8 +45,7 @@ impl Survey {
 impl Histories {
     /// All histories of the cluster. One that is unavailable has no node.
     pub async fn list(self: &Arc<Self>) -> QueryHistories {
-        let mut list = QueryHistories::default();
-        list.rows = self.survey(|_| false).await.into_rows();
+        let list = QueryHistories { rows: self.survey(|_| false).await.into_rows(), ..QueryHistories::default() };
         list
     }
 
@@ -92,8 +91,12 @@ impl Histories {
 }
 
 pub(super) fn settings_row(name: String, filters: Vec<(String, u64)>, keep: Duration, max_bytes: u64) -> QueryHistory {
-    let mut row = QueryHistory::default();
-    (row.name, row.keep_ms, row.max_bytes) = (name, u64::try_from(keep.as_millis()).unwrap_or(u64::MAX), max_bytes);
+    let mut row = QueryHistory {
+        name,
+        keep_ms: u64::try_from(keep.as_millis()).unwrap_or(u64::MAX),
+        max_bytes,
+        ..QueryHistory::default()
+    };
     for filter in filters {
         let mut one = QueryHistoryFilter::default();
         (one.filter, one.added_at) = filter;

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use counters::internal::Counter;
+use crate::metrics::Counter;
 pub use files::Page;
 use serde::{Deserialize, Serialize};
 
@@ -187,7 +187,7 @@ fn run_writer(directory: &std::path::Path, waiting: &Receiver<WriterCommand>, me
             }
             WriterCommand::Flush(who) => drop(who.try_send(())),
         }
-        counters.count_many(Counter::AuditLost, lost.swap(0, Ordering::Relaxed));
+        counters.add(Counter::AuditLost, lost.swap(0, Ordering::Relaxed));
     }
 }
 

@@ -17,7 +17,6 @@ const MAX_FILE_SIZE: u64 = 16 << 20;
 const MIN_MEMBERS_FILE_SIZE: u64 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Entry {
     Alarms,
     Audit,
@@ -80,7 +79,7 @@ impl Entry {
     /// Logs what the operator should know about this entry.
     pub(super) fn log_notices(self, data_dir: &Path) {
         let path = self.path(data_dir);
-        if self.has_name_conflict(data_dir) && !super::rollback::is_guard(&data_dir.join(self.default_name())) {
+        if self.has_name_conflict(data_dir) {
             tracing::warn!(
                 name = self.default_name(),
                 instead = %path.display(),
@@ -139,9 +138,7 @@ impl Entry {
             }
             Self::History => is_empty_or_has(|name| matches!(name, "10s" | "1m")),
             Self::Identities => is_empty_or_has(is_store_file),
-            Self::Replicas => {
-                is_empty_or_has(|name| is_replica(name) || name.contains(store::internal::SET_ASIDE_MARK))
-            }
+            Self::Replicas => is_empty_or_has(|name| is_replica(name) || name.contains(store::SET_ASIDE_MARK)),
             // The node creates this one together with its content.
             Self::Rules => Ok(children(path)?.is_some_and(|names| names.iter().any(|name| is_store_file(name)))),
         }
@@ -153,14 +150,6 @@ pub fn delete_replicas(data_dir: &Path) {
     delete_children(&Entry::Replicas.path(data_dir), is_replica);
 }
 
-/// Deletes the replicas of version 0.2, which numbered them from the start of its process.
-pub fn delete_old_replicas(data_dir: &Path) {
-    let directory = data_dir.join("copies");
-    // A longer number is more likely the date of an operator's backup.
-    delete_children(&directory, |name| {
-        name.len() < 6 && is_number(name) && directory.join(name).join("owner.lock").exists()
-    });
-}
 
 fn delete_children(directory: &Path, is_own: impl Fn(&str) -> bool) {
     for name in children(directory).ok().flatten().unwrap_or_default().iter().filter(|name| is_own(name)) {
@@ -282,7 +271,7 @@ mod tests {
         let files = [REPLICA, "copies/1/owner.lock", "replicas/notes", "copies/2/notes", "copies/20260101/owner.lock"];
         let directory = directory_with(&files.map(|file| (file, &b""[..])));
         delete_replicas(directory.path());
-        delete_old_replicas(directory.path());
+        store::legacy::remove_leftovers(directory.path());
         assert_eq!(files.map(|file| directory.path().join(file).exists()), [false, false, true, true, true]);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use counters::internal::Counter;
+use crate::metrics::Counter;
 
 const STORE_COUNTERS: &[(&str, &str)] = &[
     ("store.commits", "Commits to the store"),

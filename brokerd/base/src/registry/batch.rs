@@ -8,7 +8,6 @@ pub const MAX_SESSIONS: usize = 1_000;
 
 /// The result of an offer, for one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Moved {
     /// The move has not begun.
     No,

@@ -93,7 +93,6 @@ pub trait ClusterRegistry: Send + Sync {
         Box::pin(std::future::ready(false))
     }
     /// Like [`Self::relay`], but tells whether the session is gone. [`RelayResult::NotHere`] is a failure.
-    #[doc(hidden)]
     fn relay_with_result(&self, relayed: Relayed) -> Boxed<'_, RelayResult> {
         let is_done = self.relay(relayed);
         Box::pin(async { if is_done.await { RelayResult::Kept } else { RelayResult::NotHere } })
@@ -169,7 +168,6 @@ pub trait ClusterRegistry: Send + Sync {
     fn others(&self) -> Vec<String> {
         Vec::new()
     }
-    #[doc(hidden)]
     fn batches(&self) -> Option<&dyn batch::Peers> {
         None
     }
@@ -335,7 +333,6 @@ pub trait LocalSessions: Send + Sync {
     fn owned_one(&self, client_id: &Arc<str>) -> Boxed<'_, Option<(Epoch, Holder)>>;
     /// The client that has an [`exclusive_key`] here, even if its registrar does not know that. Completes only after
     /// the stored sessions are loaded.
-    #[doc(hidden)]
     fn exclusive_holder(&self, key: &Arc<str>) -> Boxed<'_, Option<Holder>> {
         let owned = self.owned_one(key);
         Box::pin(async { owned.await.map(|(_, holder)| holder) })
@@ -385,7 +382,6 @@ pub trait LocalSessions: Send + Sync {
         Box::pin(std::future::ready(true))
     }
     /// Whether the store, and its replica, have answered all changes so far without an error.
-    #[doc(hidden)]
     fn await_commits(&self) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))
     }
@@ -426,7 +422,6 @@ pub trait LocalSessions: Send + Sync {
     fn fetched(&self, _: Fetch) -> Boxed<'_, Fetched> {
         Box::pin(std::future::ready(Fetched::NotHere))
     }
-    #[doc(hidden)]
     fn batches(&self) -> Option<&dyn batch::Sessions> {
         None
     }
@@ -436,7 +431,6 @@ pub trait LocalSessions: Send + Sync {
     }
 }
 
-#[doc(hidden)]
 pub mod batch;
 pub mod hlc;
 mod holder;
@@ -445,7 +439,6 @@ mod presence;
 mod recent;
 mod replication;
 
-pub use crate::compat::in_registry::*;
 pub use hlc::Clock;
 pub use holder::Holder;
 pub use last_will::{
@@ -477,4 +470,10 @@ impl ClusterRegistry for StandaloneRegistry {
     fn is_alone(&self) -> bool {
         true
     }
+}
+
+/// Whether a holder may send this message too.
+#[must_use]
+pub fn is_will_or_last_event(id: mqtt::MessageId) -> bool {
+    is_will(id) || event_order(id).is_some_and(|(_, is_last)| is_last)
 }

@@ -3,7 +3,7 @@
 use std::hash::Hash;
 use std::time::Duration;
 
-use counters::internal::Counter;
+use crate::metrics::Counter;
 use platform::hash::HashMap;
 use tokio::time::Instant;
 

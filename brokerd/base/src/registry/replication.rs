@@ -48,7 +48,6 @@ pub struct Candidate {
 
 impl Candidate {
     /// Replaces `queued` in a candidate that has lost against a clean session, which cannot have its messages.
-    #[doc(hidden)]
     pub const ENDED_BY_CLEAN_START: u64 = u64::MAX;
 }
 

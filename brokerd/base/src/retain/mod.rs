@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub use crate::compat::in_retain::*;
 pub use digest::{BUCKETS, Buckets, Digests, digest};
 use inner::Inner;
 pub use level::Level;
@@ -81,7 +80,6 @@ pub trait RetainedWriter: Send + Sync {
     fn is_full(&self) -> bool {
         false
     }
-    #[doc(hidden)]
     fn is_down(&self) -> bool {
         false
     }

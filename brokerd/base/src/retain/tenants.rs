@@ -2,7 +2,7 @@
 
 use brokerd_config::TenantRoots;
 use mqtt::Message;
-use mqtt::internal::tenant_of;
+use mqtt::publisher::tenant_of;
 
 use super::Retained;
 use super::inner::Inner;

@@ -8,16 +8,18 @@ mod partition_log;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-#[doc(hidden)]
-pub use groups::{GroupFlags, MemberId, MemberState, derived_key};
-pub use groups::{GroupTarget, Groups, Presence, SelectionInput, Strategy, Target, Weight, publisher_key};
+pub use groups::{
+    GroupFlags, GroupTarget, Groups, MemberId, MemberState, Presence, SelectionInput, Strategy, Target, Weight,
+    derived_key, publisher_key,
+};
+pub use index::full_queues::{ANY_FULL_STORE_FILTER, full_store_filter, is_full_store_filter, refused_mqtt3_filter};
+pub use index::histories::{ANY_HISTORY_FILTER, only_history_filter};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_full_queue_filter};
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 pub use partition_log::{LogEntry, LogRead, NodeTag};
 use smallvec::SmallVec;
 
-pub use crate::compat::in_router::*;
 use crate::registry::{Boxed, Service};
 
 /// Another node of the cluster, numbered by this process. There are at most [`PeerSet::CAPACITY`] at a time.
@@ -122,6 +124,35 @@ impl Matches {
 pub struct Ticket {
     pub worker: u16,
     pub token: u64,
+    pub kind: TicketKind,
+}
+
+impl Ticket {
+    #[must_use]
+    pub const fn new(worker: u16, token: u64) -> Self {
+        Self { worker, token, kind: TicketKind::Refusable }
+    }
+}
+
+/// Who waits for a [`Ticket`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TicketKind {
+    /// A sender that repeats a refused message.
+    Refusable,
+    /// Nobody would repeat the message, which is a will for example.
+    Accepted,
+    /// A job from the backlog of another node, on its way to another member.
+    Backlog,
+    /// A publisher that can only be refused by closing its connection.
+    Mqtt3,
+}
+
+impl TicketKind {
+    #[inline]
+    #[must_use]
+    pub fn of(ticket: Option<Ticket>) -> Self {
+        ticket.map_or(Self::Accepted, |ticket| ticket.kind)
+    }
 }
 
 /// How a wait ended. Of several outcomes, the worst one counts, which is the last in this list.
@@ -190,7 +221,6 @@ pub trait Forward: Send + Sync {
         self.route_changed(group, weight.total > 0)
     }
     /// Like [`Forward::group_changed`], with the states of the members.
-    #[doc(hidden)]
     fn members_changed(&self, group: &Arc<str>, weight: Weight, _: GroupFlags) -> u64 {
         self.group_changed(group, weight)
     }
@@ -210,7 +240,6 @@ pub trait Forward: Send + Sync {
         PeerSet::default()
     }
     /// [`Forward::up`] and [`Forward::away`] of one moment. A peer that fails or returns is in exactly one of them.
-    #[doc(hidden)]
     fn up_and_away(&self) -> (PeerSet, PeerSet) {
         (self.up(), self.away())
     }
@@ -226,27 +255,21 @@ pub trait Forward: Send + Sync {
     /// Appends to the partition log. `is_expected` says that an unreachable peer has a route for the message.
     fn log(&self, _: LogEntry, _is_expected: bool) {}
     /// Reports a message of this node for its own sessions. A peer keeps a copy if the disk has no space for it.
-    #[doc(hidden)]
     fn copy_if_unstored(&self, _: Outbound) {}
     /// The disk has refused a reported message.
-    #[doc(hidden)]
     fn copy_soon(&self) {}
     /// Peers have copies of the reported messages that the disk has refused before this time.
-    #[doc(hidden)]
     fn copied_until(&self) -> Option<tokio::time::Instant> {
         None
     }
     /// Takes the duplicate of a will or last event. If the first sender has failed, it goes to the groups that it names,
     /// and to that sender's sessions in a shared store.
-    #[doc(hidden)]
     fn repeat_if_interrupted(&self, _: Outbound) {}
     /// Whether a will or last event has come from a process that has failed since.
-    #[doc(hidden)]
     fn is_from_failed_peer(&self, _: mqtt::MessageId) -> bool {
         false
     }
     /// The peers from whose MQTT 3 publishers a full or failing store takes no more messages.
-    #[doc(hidden)]
     fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
         Vec::new()
     }
@@ -281,13 +304,7 @@ pub trait Forward: Send + Sync {
     /// The peers that are up but not in sync with this node at the moment, and so get every message. This reads a
     /// clock, so call it once a turn, after the socket read that brought the PUBLISH.
     fn flood(&self) -> PeerSet;
-    /// Whether every peer could continue an interrupted fan-out of this node's store. Version 0.4.0 cannot.
-    #[doc(hidden)]
-    fn peers_resume_fan_outs(&self) -> bool {
-        false
-    }
     /// Whether this node has just stalled for a notable part of a lease.
-    #[doc(hidden)]
     fn was_suspended(&self) -> bool {
         false
     }
@@ -355,8 +372,8 @@ pub struct OnDelivered {
     has_failed: AtomicBool,
     waits_forever: bool,
     is_urgent: AtomicBool,
-    pub(crate) may_use_reserve: AtomicBool,
-    pub(crate) lacks_space: AtomicBool,
+    may_use_reserve: AtomicBool,
+    lacks_space: AtomicBool,
 }
 
 impl OnDelivered {
@@ -465,5 +482,24 @@ impl Forward for StandaloneForward {
     }
     fn is_congested(&self) -> bool {
         false
+    }
+}
+
+impl OnDelivered {
+    /// Lets a full disk store these deliveries in its reserve. Their publishers have their acknowledgements, so a refusal
+    /// would lose them.
+    pub fn allow_reserve(&self) {
+        self.may_use_reserve.store(true, Ordering::Relaxed);
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn may_use_reserve(&self) -> bool {
+        self.may_use_reserve.load(Ordering::Relaxed)
+    }
+
+    /// Like [`OnDelivered::fail`], for a full store. The outcome is `FullThere` unless something else fails too.
+    pub fn fail_for_space(&self) {
+        self.lacks_space.store(true, Ordering::Release);
     }
 }

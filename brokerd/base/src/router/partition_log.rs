@@ -29,7 +29,6 @@ impl NodeTag {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LogEntry {
     /// The position in its worker's order. This is the id of the message, except for wills and delayed messages.
     pub position: MessageId,
@@ -46,7 +45,6 @@ impl LogEntry {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum LogRead {
     /// Some entries, and the position after which the log continues.
     Page(Vec<LogEntry>, Option<MessageId>),

@@ -15,7 +15,6 @@ pub use stats::{Counts, LastError, Stats};
 pub use trial::{Sample, Trial, TrialResults};
 
 use crate::alarms::{AlarmCause, Description};
-pub use crate::compat::in_rulebook::*;
 
 const MAX_TRIALS: usize = 4;
 
@@ -100,13 +99,11 @@ impl Rulebook {
     }
 
     /// Makes [`Self::hide_secrets`] hide the paths of these bridges.
-    #[doc(hidden)]
     pub fn add_stored_bridges(&self, names: impl Iterator<Item = String>) {
         self.state.lock().secret_sinks.extend(names);
     }
 
     /// Call this before anybody sees a report. The `path` of a stored bridge is never shown.
-    #[doc(hidden)]
     pub fn hide_secrets(&self, report: &mut rules::Report) {
         let state = self.state.lock();
         for output in &mut report.outputs {

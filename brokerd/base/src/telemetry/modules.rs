@@ -5,7 +5,8 @@ use std::borrow::Cow;
 /// The modules that have their log names in a crate. `clients` and `trace` are only targets: for clients that connect
 /// and disconnect, and for traces.
 const MODULES_BY_CRATE: &[(&str, &str)] = &[
-    ("brokerd", "broker clients embed otel program sys trace"),
+    ("brokerd", "clients embed trace"),
+    ("brokerd_node", "broker otel program sys"),
     ("brokerd_access", "identities"),
     ("brokerd_admin", "doctor drain health history"),
     ("brokerd_base", "alarms audit datadir http_client limits notify overload registry retain router rulebook"),
@@ -76,7 +77,8 @@ pub(super) fn to_log_names(text: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    const CRATE_ROOT_SOURCES: [(&str, &str); 5] = [
+    const CRATE_ROOT_SOURCES: [(&str, &str); 6] = [
+        ("brokerd_node", include_str!("../../../node/src/lib.rs")),
         ("brokerd", include_str!("../../../src/lib.rs")),
         ("brokerd_access", include_str!("../../../access/src/lib.rs")),
         ("brokerd_admin", include_str!("../../../admin/src/lib.rs")),
@@ -90,7 +92,7 @@ mod tests {
         for (of, text) in CRATE_ROOT_SOURCES {
             let declared = text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
             let logging =
-                declared.filter(|module| !matches!(*module, "cli" | "internal" | "metrics" | "time" | "trace"));
+                declared.filter(|module| !matches!(*module, "cli" | "defaults" | "legacy" | "metrics" | "time" | "trace"));
             paths.extend(logging.map(|module| format!("{of}::{module}")));
         }
         for path in paths {

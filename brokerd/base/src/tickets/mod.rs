@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use counters::internal::Counter;
+use crate::metrics::Counter;
 use parking_lot::{Mutex, RwLock};
 use platform::watch;
 use ring::digest::{SHA256, digest};
@@ -21,7 +21,6 @@ use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 
 use self::keys::{KEY_LIFETIME, Key, KeyName, Keys, OpenedTicket, Secret, TrustDigest};
-pub use crate::compat::in_tickets::*;
 use crate::metrics::{Counters, Metrics};
 
 pub struct ExportedKey {
@@ -155,7 +154,7 @@ impl ProducesTickets for Ticketer {
             OpenedTicket::Unknown => (None, Counter::TicketsUnknown),
             OpenedTicket::Refused => (None, Counter::TicketsRefused),
         };
-        shared.counters.lock().count(metric);
+        shared.counters.lock().inc(metric);
         session
     }
 }

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub use crate::compat::in_trace::*;
 pub use buffer::{Page, Trace};
 pub use fields::{Fields, LOG_TARGET, Line, Value};
 pub use message_trace::{MessageSpan, MessageTrace, MessageTraces, SpanOperation};

@@ -11,7 +11,6 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// A message with the birth that was valid when it was published.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SparkplugSample {
     pub message: SharedMessage,
     pub birth: Option<Arc<Birth>>,

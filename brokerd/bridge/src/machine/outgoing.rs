@@ -24,7 +24,6 @@ impl Machine {
     }
 
     /// Call this whenever [`Self::poll`] has nothing.
-    #[doc(hidden)]
     pub fn poll_queue(&mut self) -> Option<QueueRequest> {
         let Queue::Open { terms, .. } = self.queue else { return None };
         self.outbox.next_queue_request(self.now, terms.queue_window)
@@ -32,7 +31,6 @@ impl Machine {
 
     /// Reports the result of [`QueueRequest::Read`]: the wanted messages with their sequence numbers, and the number of the
     /// last visited one.
-    #[doc(hidden)]
     pub fn read_ahead(&mut self, messages: Vec<(u64, Envelope)>, last: u64) {
         if self.outbox.finish_read(last, self.now) {
             for (seq, envelope) in messages {
@@ -42,7 +40,6 @@ impl Machine {
     }
 
     /// Reports the end of [`QueueRequest::Remove`].
-    #[doc(hidden)]
     pub const fn removed_ahead(&mut self) {
         self.outbox.finish_removal();
     }

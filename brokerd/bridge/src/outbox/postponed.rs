@@ -23,7 +23,6 @@ pub enum QueueRequest {
 }
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct AheadSearch {
     pub after: u64,
     skipped: HashSet<u64>,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mqtt::bridge_topic::BridgeTopic;
-use mqtt::internal::{tenant_of, with_owner};
+use mqtt::publisher::{tenant_of, with_owner};
 use mqtt::{PacketId, Time};
 
 use super::local::LOCAL_TERMS;

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{LastWill, Loss, Owned};
-use counters::internal::Counter;
 use platform::hash::HashMap;
 use proto::claims::{Announce, AnnounceDone, Announced, Release, reply, request};
 use tokio::sync::{mpsc, oneshot};
@@ -226,7 +226,7 @@ pub(super) async fn report_events(claims: Weak<Claims>, mut news: mpsc::Receiver
             let untold = claims.release_at_registrar(registrar, owned).await;
             if !untold.is_empty() {
                 let given_up = unconfirmed.push(untold);
-                claims.counters.lock().count_many(Counter::ClaimsLeft, given_up as u64);
+                claims.counters.lock().add(Counter::ClaimsLeft, given_up as u64);
             }
         }
         // Report withdrawn wills first. They remain withdrawn, whatever arrives later.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, ClusterRegistry, Epoch, Grant, Loss, Owned, Refusal};
-use counters::internal::Counter;
 use proto::claims::{self as pb, reply, request};
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Fetch, Fetched, Holder, MovingMessage, MovingPage, Owned, Unfetched};
-use counters::internal::Counter;
 use proto::claims::page::How;
 use proto::claims::{self as pb, Done, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -180,7 +180,7 @@ pub(super) fn encode_page(fetched: Fetched) -> reply::What {
             up_to: page.up_to,
             marks: page.marks.into_iter().map(encode_message_id).collect(),
             epoch: page.epoch.0,
-            unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after, copied: None }),
+            unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after }),
             ..pb::Page::default()
         },
     };

@@ -20,18 +20,20 @@ impl LastWithdrawals {
     }
 }
 
-pub fn hold_withdrawals(claims: &Claims) {
-    claims.last_withdrawals.0.lock().get_or_insert_default();
-}
+impl Claims {
+    pub fn hold_withdrawals(&self) {
+        self.last_withdrawals.0.lock().get_or_insert_default();
+    }
 
-#[must_use]
-pub fn has_held_withdrawals(claims: &Claims) -> bool {
-    claims.last_withdrawals.0.lock().as_ref().is_some_and(|held| !held.is_empty())
-}
+    #[must_use]
+    pub fn has_held_withdrawals(&self) -> bool {
+        self.last_withdrawals.0.lock().as_ref().is_some_and(|held| !held.is_empty())
+    }
 
-pub async fn release_withdrawals(claims: &Claims) {
-    let held = claims.last_withdrawals.0.lock().take();
-    if let Some(held) = held.filter(|held| !held.is_empty()) {
-        let _ = claims.events.send(ClaimEvent::Withdrawn(held)).await; // the receiver lives as long as `claims`
+    pub async fn release_withdrawals(&self) {
+        let held = self.last_withdrawals.0.lock().take();
+        if let Some(held) = held.filter(|held| !held.is_empty()) {
+            let _ = self.events.send(ClaimEvent::Withdrawn(held)).await; // the receiver lives as long as `claims`
+        }
     }
 }

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, Epoch, Holder};
-use counters::internal::Counter;
 use proto::claims::{self as pb, reply, request};
 use tokio::time::{Instant, timeout_at};
 
@@ -38,7 +38,7 @@ impl Claims {
         peers: Vec<String>,
         until: Instant,
     ) -> LookupResults {
-        self.counters.lock().count_many(Counter::ClaimsSearched, peers.len() as u64);
+        self.counters.lock().add(Counter::ClaimsSearched, peers.len() as u64);
         let view = self.engine.lock().view();
         let question = Arc::new(Query { claims: self.clone(), claim: claim.clone(), view, until });
         // These tasks outlive the claim, so that an overdue lookup keeps its permit of the window.

@@ -10,7 +10,6 @@ mod announcer;
 mod barriers;
 mod batch;
 mod claimant;
-mod deprecated;
 mod ended;
 mod engine;
 mod fetching;
@@ -39,14 +38,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::{
     Boxed, Claim, Clock, ClusterRegistry, Deletion, Epoch, Fetch, Fetched, Grant, Holder, LastWill, LocalSessions,
     Loss, Owned, Recent, Refusal, RelayResult, Relayed, event_order, exclusive_filter,
 };
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
-use counters::internal::Counter;
 use parking_lot::Mutex;
 use proto::claims::{self as pb, Done, Refused, reply, request};
 use tokio::runtime::Handle;
@@ -79,19 +77,12 @@ pub trait Peers: Send + Sync {
     fn is_linked(&self, _node: &str) -> bool {
         true
     }
-    /// Whether a node answers one barrier for the moves from several nodes.
-    #[doc(hidden)]
-    fn shares_barriers(&self, _node: &str) -> bool {
-        false
-    }
     /// The peers with a subscription to exactly this filter, including failed ones whose sessions await a new node. Also
     /// the peers whose routes are not known, because they are down only for this node or have just connected.
-    #[doc(hidden)]
     fn possible_subscribers(&self, _filter: &str) -> Vec<String> {
         Vec::new()
     }
     /// Reports that many sessions are moving from or to this node.
-    #[doc(hidden)]
     fn note_storm(&self) {}
     /// Whether a node has given no sign of life lately. Any other node is at most slow, and worth waiting for.
     fn is_silent(&self, _node: &str) -> bool {
@@ -130,7 +121,6 @@ pub trait Peers: Send + Sync {
 pub struct ClaimSettings {
     pub node: String,
     pub claim_timeout: Duration,
-    pub protocol: u32,
     pub clock: Arc<Clock>,
     /// A block of counters that nothing else uses.
     pub counters: Arc<Counters>,
@@ -140,7 +130,6 @@ pub struct ClaimSettings {
 pub struct Claims {
     node: String,
     timeout: Duration,
-    protocol: u32,
     clock: Arc<Clock>,
     /// Every worker claims ids, but a block of counters is for one thread at a time.
     counters: Mutex<Arc<Counters>>,
@@ -185,14 +174,13 @@ impl Claims {
     /// Starts without other nodes, until [`Claims::on_view`]. Call this on the runtime that will run the tasks.
     #[must_use]
     pub fn new(settings: ClaimSettings, peers: Arc<dyn Peers>) -> Arc<Self> {
-        let ClaimSettings { node, claim_timeout, protocol, clock, counters, max_wills_bytes } = settings;
+        let ClaimSettings { node, claim_timeout, clock, counters, max_wills_bytes } = settings;
         let (events, told) = mpsc::channel(MAX_EVENTS);
         let (scans, orders) = mpsc::channel(PeerSet::CAPACITY);
         let claims = Arc::new_cyclic(|this| Self {
             engine: Mutex::new(Engine::new(node.clone(), clock.clone(), max_wills_bytes)),
             node,
             timeout: claim_timeout,
-            protocol,
             clock,
             counters: Mutex::new(counters),
             peers,
@@ -436,8 +424,6 @@ impl Claims {
                 done
             }
             request::What::Fetch(fetch) => self.on_fetch(fetch).await,
-            // From version 0.2, which read sessions from replicas.
-            request::What::FetchCopy(_) => fetching::encode_page(Fetched::NotHere),
             request::What::Take(take) => Box::pin(self.on_session_offer(from, take)).await,
             request::What::Outdated(pb::Outdated { client_id, epoch }) => {
                 Box::pin(self.on_outdated(&Arc::from(client_id), Epoch(epoch))).await
@@ -585,7 +571,7 @@ impl Claims {
     }
 
     fn increment_metric(&self, metric: Counter) {
-        self.counters.lock().count(metric);
+        self.counters.lock().inc(metric);
     }
 }
 

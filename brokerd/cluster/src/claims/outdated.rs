@@ -27,8 +27,6 @@ impl Claims {
         while let Some(answer) = asked.join_next().await {
             let later = match answer.ok().flatten() {
                 Some(reply::What::Done(Done { held })) => Some(held > 0),
-                // A node of an older version, which would have deleted the session. No member of a view is that old.
-                Some(reply::What::Refused(_)) if !self.is_pinned() => Some(true),
                 _ => None,
             };
             found = match (found, later) {

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, Epoch, Loss, Refusal};
-use counters::internal::Counter;
 use proto::claims::{Done, Granted, Lookup, Superseded, reply, request};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -77,7 +77,7 @@ impl Claims {
         let cancelled = std::mem::take(&mut self.engine.lock().cancelled);
         self.wills_changed.notify_one(); // a will whose session ended is due now
         if cancelled > 0 {
-            self.counters.lock().count_many(Counter::WillsCancelled, cancelled);
+            self.counters.lock().add(Counter::WillsCancelled, cancelled);
         }
     }
 

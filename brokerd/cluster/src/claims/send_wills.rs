@@ -4,8 +4,8 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{ClusterRegistry, Epoch, LastWill, Loss, Owned, client_of, event_id, event_order};
-use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use proto::claims::{Entrust, reply, request};
@@ -16,13 +16,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::Claims;
 use super::scan::WILL_PAGE_BYTES;
 use super::view::View;
-use super::will_handover::hand_over_wills;
 use super::wills::{OrphanedWill, Source};
 use super::wire::{decode_will, encode_will, id_pages, owned_from_wire, owned_to_wire};
 
 /// Larger wills stay on their own node. A will must fit into one request, with a mountpoint and a login.
 pub(super) const MAX_WILL_BYTES: usize = 4 << 20;
-/// Version 0.4.0 refuses a whole request if one of its wills is larger.
+/// A larger will gets a request of its own, so that its refusal leaves the others alone.
 const MAX_SHARED_WILL_BYTES: usize = 256 << 10;
 /// How long a due will waits until all nodes have announced their sessions. One of them may have the client.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -156,7 +155,7 @@ impl Claims {
     /// Withdraws all wills of this node before it leaves, because its clients stay connected to it. The wills that it
     /// holds for others stay in the cluster.
     pub async fn take_wills_along(&self) {
-        hand_over_wills(self).await;
+        self.hand_over_wills().await;
         self.withdraw_all_wills().await;
     }
 
@@ -216,7 +215,7 @@ impl Claims {
         }
         self.send_for_connect(replaced).await;
         if refused > 0 {
-            self.counters.lock().count_many(Counter::WillsRefused, refused);
+            self.counters.lock().add(Counter::WillsRefused, refused);
         }
         if source == Source::FailedOwner {
             self.wills_changed.notify_one();

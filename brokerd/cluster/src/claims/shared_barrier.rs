@@ -85,7 +85,7 @@ impl Claims {
     /// The old nodes whose moves gain from a shared barrier.
     fn shareable_nodes(&self, waiting: &WaitingMoves) -> Vec<String> {
         let others = self.others();
-        if others.len() < 2 || !others.iter().all(|it| self.peers.shares_barriers(it)) {
+        if others.len() < 2 {
             return Vec::new();
         }
         let mut lagging = self.lagging_nodes.lock();

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, Epoch, Holder, Refusal, exclusive_filter};
-use counters::internal::Counter;
 use proto::claims::{self as pb, reply, request};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -66,7 +66,7 @@ impl Claims {
         let check = |holder: Holder| if holder.is_rival_of(claim.holder) { Err(Refusal::Held) } else { Ok(()) };
         let owners = self.owners.get().ok_or(Refusal::Silent)?;
         check(owners.exclusive_holder(&claim.client_id).await.unwrap_or_default())?;
-        self.counters.lock().count_many(Counter::ClaimsSearched, nodes.len() as u64);
+        self.counters.lock().add(Counter::ClaimsSearched, nodes.len() as u64);
         let mut answers = JoinSet::new();
         for node in nodes {
             let answer = self.clone().holder_on(node, claim.client_id.clone(), until);

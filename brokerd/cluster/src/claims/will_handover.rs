@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::LastWill;
 use bytes::Bytes;
-use counters::internal::Counter;
 use prost::Message;
 use proto::claims::Entrust;
 use tokio::time::{Instant, sleep, timeout};
@@ -85,33 +85,33 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Request> {
     Request::decode(bytes.strip_prefix(&[PREFIX])?).ok()
 }
 
-/// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
-/// Returns how many wills of failed nodes no other node has taken.
-pub async fn hand_over_wills(claims: &Claims) -> usize {
-    let copies = claims.engine.lock().begin_departure();
-    let mut missing: usize = copies.iter().map(|copies| copies.wills.len()).sum();
-    let mut lost: usize = copies.iter().filter(|copies| copies.are_due).map(|copies| copies.wills.len()).sum();
-    let mut failed = Vec::new();
-    'handover: for WillCopies { owner, instance, are_due, wills } in copies {
-        for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
-            let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
-            let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
-            match timeout(PAGE_TIMEOUT, claims.send_handover(handover, &mut failed)).await {
-                Ok(taken) => {
-                    missing -= taken;
-                    lost -= if are_due { taken } else { 0 };
+impl Claims {
+    /// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
+    /// Returns how many wills of failed nodes no other node has taken.
+    pub async fn hand_over_wills(&self) -> usize {
+        let copies = self.engine.lock().begin_departure();
+        let mut missing: usize = copies.iter().map(|copies| copies.wills.len()).sum();
+        let mut lost: usize = copies.iter().filter(|copies| copies.are_due).map(|copies| copies.wills.len()).sum();
+        let mut failed = Vec::new();
+        'handover: for WillCopies { owner, instance, are_due, wills } in copies {
+            for page in pages(&wills, LastWill::size).flat_map(|page| page.chunks(PAGE_ITEMS)) {
+                let changes = Entrust { wills: page.iter().map(encode_will).collect(), instance, ..Entrust::default() };
+                let handover = Handover { owner: owner.to_string(), changes, are_due, departing: BTreeMap::new() };
+                match timeout(PAGE_TIMEOUT, self.send_handover(handover, &mut failed)).await {
+                    Ok(taken) => {
+                        missing -= taken;
+                        lost -= if are_due { taken } else { 0 };
+                    }
+                    Err(_) => break 'handover,
                 }
-                Err(_) => break 'handover,
             }
         }
+        if missing > 0 {
+            tracing::info!(count = missing, "no further node has taken the wills that this node holds for its peers");
+        }
+        lost
     }
-    if missing > 0 {
-        tracing::info!(count = missing, "no further node has taken the wills that this node holds for its peers");
-    }
-    lost
-}
 
-impl Claims {
     /// Returns how many wills other nodes have taken. Skips the `failed` nodes, and adds to them.
     async fn send_handover(&self, mut handover: Handover, failed: &mut Vec<String>) -> usize {
         let view = self.engine.lock().view();
@@ -138,7 +138,6 @@ impl Claims {
             let Some(sessions) = self.local_sessions() else { return false };
             return sessions.is_connected(client_id).await;
         }
-        // An earlier version gives neither answer.
         self.ask(node, Question::IsConnected(client_id.to_string())).await.is_some_and(|answer| answer != NO)
     }
 
@@ -189,7 +188,7 @@ impl Claims {
         for (node, instance) in handover.departing.iter().filter(|(node, _)| view.contains(node)) {
             self.engine.lock().wills.add_departing(node, *instance);
         }
-        self.counters.lock().count_many(Counter::WillsTakenOver, handover.changes.wills.len() as u64);
+        self.counters.lock().add(Counter::WillsTakenOver, handover.changes.wills.len() as u64);
         let are_due = handover.are_due || !view.contains(&handover.owner);
         self.apply_and_relay(handover, if are_due { Source::FailedOwner } else { Source::Copy }).await
     }
@@ -200,7 +199,6 @@ impl Claims {
         let executors = self.engine.lock().wills.other_executors(&view, &self.node);
         let until = Instant::now() + REPLACEMENT_TIMEOUT;
         for executor in executors {
-            // An earlier version gives neither answer.
             while Instant::now() < until
                 && self.ask(executor, Question::IsInSync(view.hash)).await.is_none_or(|it| it == NO)
             {
@@ -215,10 +213,10 @@ impl Claims {
             engine.sweep_wills();
         }
     }
-}
 
-/// Returns true once, each time that no node is left to hold this node's wills.
-#[must_use]
-pub fn take_loss_of_last_peer(claims: &Claims) -> bool {
-    claims.engine.lock().take_loss_of_last_peer()
+    /// Returns true once, each time that no node is left to hold this node's wills.
+    #[must_use]
+    pub fn take_loss_of_last_peer(&self) -> bool {
+        self.engine.lock().take_loss_of_last_peer()
+    }
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, LastWill, Loss, Recent, will_id};
-use counters::internal::Counter;
 use mqtt::MessageId;
 use platform::hash::HashMap;
 use tokio::time::Instant;

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
 use bytes::Bytes;
-use counters::internal::Counter;
 use mqtt::session::Will;
 use mqtt::{Message as MqttMessage, MessageId, Qos, codec, topic};
 use prost::Message;
@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
 use super::send_wills::MAX_WILL_BYTES;
-use crate::versions;
 
 pub(super) const PAGE_ITEMS: usize = 1_000;
 /// Limit for bytes in one request. Clients choose the length of ids and messages.
@@ -55,7 +54,7 @@ impl Claims {
         }
     }
 
-    /// Like [`Claims::call`], but returns refusals. An older node refuses requests that it does not know. Invalid
+    /// Like [`Claims::call`], but returns refusals. Invalid
     /// responses and those with a clock too far ahead count as refusals: the node has received the request, and a retry
     /// would give the same result.
     pub(super) async fn call_raw(&self, node: &str, mut what: request::What, until: Instant) -> Option<reply::What> {
@@ -87,7 +86,7 @@ impl Claims {
     }
 
     pub(super) fn decode_request(&self, body: Bytes) -> Result<request::What, String> {
-        decode_request(body, &self.clock, self.protocol)
+        decode_request(body, &self.clock)
     }
 
     pub(super) fn encode_reply(&self, what: reply::What) -> Bytes {
@@ -95,12 +94,10 @@ impl Claims {
     }
 }
 
-/// Decodes a request as a node with this protocol version.
-pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Result<request::What, String> {
+pub(crate) fn decode_request(body: Bytes, clock: &Clock) -> Result<request::What, String> {
     let request = Request::decode(body).map_err(|error| format!("unreadable: {error}"))?;
     clock.merge(request.hlc).map_err(|error| error.to_string())?;
-    let is_known = |what: &request::What| protocol >= min_version(what);
-    let what = request.what.filter(is_known).ok_or("unknown request")?;
+    let what = request.what.ok_or("unknown request")?;
     let check_epoch = |epoch| clock.merge(epoch).map_err(|error| format!("invalid epoch: {error}"));
     match &what {
         request::What::Claim(claim) => {
@@ -120,11 +117,6 @@ pub(crate) fn decode_request(body: Bytes, clock: &Clock, protocol: u32) -> Resul
             check_id(client_id)?;
             check_epoch(*epoch)?;
         }
-        request::What::FetchCopy(pb::FetchCopy { fetch, .. }) => {
-            let fetch = fetch.as_ref().ok_or("what to fetch is missing")?;
-            check_id(&fetch.client_id)?;
-            check_epoch(fetch.epoch)?;
-        }
         request::What::Lookup(_)
         | request::What::AnnounceDone(_)
         | request::What::Drain(_)
@@ -141,12 +133,6 @@ pub(super) fn check_entrust(pb::Entrust { wills, withdrawn, .. }: &pb::Entrust, 
     wills.iter().try_for_each(|will| clock.merge(will.epoch)).map_err(|error| format!("invalid epoch: {error}"))
 }
 
-const fn min_version(what: &request::What) -> u32 {
-    match what {
-        request::What::Fetch(_) | request::What::Take(_) | request::What::Entrust(_) => versions::SESSION_MOVES_VERSION,
-        _ => versions::OLDEST,
-    }
-}
 
 fn check_id(client_id: &str) -> Result<(), String> {
     // [MQTT-1.5.3]: a string has at most 65,535 bytes.

@@ -21,7 +21,6 @@ use brokerd_config as config;
 pub use self::kubernetes::statefulset_replicas;
 pub(super) use self::search::{DiscoveryTasks, SearchOptions, SearchStatus};
 pub use self::seeds::Seeds;
-pub use crate::compat::in_discovery::*;
 
 /// The deadline for one poll, in case a resolver or a server does not answer.
 pub const DEADLINE: Duration = Duration::from_secs(5);

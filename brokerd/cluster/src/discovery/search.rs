@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::{Counters, Metrics};
-use counters::internal::Counter;
+use brokerd_base::metrics::{Counter, Counters, Metrics};
 use platform::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -195,9 +194,9 @@ impl Poller {
 
     fn record(&mut self, found: &Found) {
         let (way, has_found) = (self.source.name(), !found.addresses.is_empty());
-        self.counters.count_many(Counter::DiscoveryLooks, 1);
+        self.counters.add(Counter::DiscoveryLooks, 1);
         if found.trouble.is_some() {
-            self.counters.count_many(Counter::DiscoveryFailures, 1);
+            self.counters.add(Counter::DiscoveryFailures, 1);
         }
         self.failures = if found.trouble.is_some() && !has_found { self.failures.saturating_add(1) } else { 0 };
         if found.trouble != self.last_error {

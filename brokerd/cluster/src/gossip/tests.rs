@@ -3,8 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::{Counters, Metrics};
-use counters::internal::Counter;
+use brokerd_base::metrics::{Counter, Counters, Metrics};
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
@@ -78,13 +77,13 @@ impl Node {
     }
 
     fn rejected(&self) -> u64 {
-        self.counters.value(Counter::GossipRejected)
+        self.counters.get(Counter::GossipRejected)
     }
 
     /// Dropped datagrams: all, those of another secret or cluster, and replayed ones.
     fn dropped(&self) -> (u64, u64, u64) {
-        let replayed = self.counters.value(Counter::GossipReplayed);
-        (self.rejected(), self.counters.value(Counter::GossipStranger), replayed)
+        let replayed = self.counters.get(Counter::GossipReplayed);
+        (self.rejected(), self.counters.get(Counter::GossipStranger), replayed)
     }
 }
 

@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
-use brokerd_base::LogLimit;
-use brokerd_base::metrics::Counters;
-use brokerd_base::time;
+use brokerd_base::metrics::{Counter, Counters};
+use brokerd_base::{LogLimit, time};
 use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport};
 use chitchat::{ChitchatEnvelope, ChitchatMessage};
-use counters::internal::Counter;
 use parking_lot::Mutex;
 use platform::watch;
 use tokio::net::UdpSocket;
@@ -87,7 +85,7 @@ impl SealedSocket {
         if why == Rejected::Own {
             return;
         }
-        self.counters.count(Counter::GossipRejected);
+        self.counters.inc(Counter::GossipRejected);
         tracing::debug!(%from, ?why, "dropped a gossip datagram");
         let told = match why {
             Rejected::Stranger => "from a node with another secret or cluster name",
@@ -95,8 +93,8 @@ impl SealedSocket {
             _ => "",
         };
         match why {
-            Rejected::Stranger => self.counters.count(Counter::GossipStranger),
-            Rejected::Replayed | Rejected::Stale => self.counters.count(Counter::GossipReplayed),
+            Rejected::Stranger => self.counters.inc(Counter::GossipStranger),
+            Rejected::Replayed | Rejected::Stale => self.counters.inc(Counter::GossipReplayed),
             _ => {}
         }
         if !told.is_empty()
@@ -168,7 +166,7 @@ impl Socket for SealedSocket {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         };
         if !self.shared.sealer.lock().seal(plain, &mut self.sealed) {
-            self.counters.count(Counter::GossipRejected);
+            self.counters.inc(Counter::GossipRejected);
             let limit = MAX_DATAGRAM - OVERHEAD;
             if let Some(count) = self.send_log.record() {
                 tracing::warn!(count, %to, bytes = plain.len(), limit, "dropped a gossip message that is too large for a datagram");

@@ -1,7 +1,6 @@
 //! Open requests to one peer, at most 256. Each ends with its answer, its deadline or its link. Never retries, because
 //! the peer may have executed the request.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
@@ -28,8 +27,6 @@ pub(crate) enum Kind {
     Retained = 3,
     Rematch = 4,
     Identities = 5,
-    /// Reserved: version 0.2 used the kinds 6, 7 and 8 for its replicas.
-    Copies = 6,
     Handoff = 9,
     PartitionLog = 10,
     BacklogStored = 11,
@@ -49,7 +46,6 @@ pub(crate) enum Kind {
 pub(crate) struct PendingRequests {
     state: Mutex<State>,
     too_long: LogLimit,
-    takes_long_bodies: AtomicBool,
     pub(crate) offers: Offers,
     /// Ends the wait of the link's writer during a storm.
     pub(crate) urgent: Notify,
@@ -96,19 +92,12 @@ impl PendingRequests {
         is_sent
     }
 
-    pub(crate) fn set_takes_long_bodies(&self, takes: bool) {
-        self.takes_long_bodies.store(takes, Ordering::Relaxed);
-    }
 
-    /// The longest request or answer that the peer takes.
-    pub(crate) fn max_body(&self) -> usize {
-        if self.takes_long_bodies.load(Ordering::Relaxed) { MAX_LONG_BODY } else { MAX_BODY }
-    }
 
     /// Whether a request or an answer is short enough to send. A peer closes both links on a frame that is too long,
     /// and a retry would close them again.
     pub(crate) fn fits(&self, node: &str, kind: u32, bytes: usize) -> bool {
-        let fits = bytes <= self.max_body();
+        let fits = bytes <= MAX_LONG_BODY;
         if !fits && let Some(count) = self.too_long.record() {
             tracing::error!(
                 count,
@@ -128,17 +117,6 @@ impl PendingRequests {
         body: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, AskError> {
-        self.request_if_supported(node, kind, body, deadline).await?.ok_or_else(|| AskError::Silent(node.to_owned()))
-    }
-
-    /// `None` if the peer refuses the request, as an earlier version does with a new kind.
-    pub(crate) async fn request_if_supported(
-        &self,
-        node: &str,
-        kind: Kind,
-        body: Bytes,
-        deadline: Duration,
-    ) -> Result<Option<Bytes>, AskError> {
         if !self.fits(node, kind as u32, body.len()) {
             return Err(AskError::TooLong(node.to_owned()));
         }
@@ -150,14 +128,14 @@ impl PendingRequests {
         let (kind, body) = offer.as_ref().map_or((kind, body), |offer| (Kind::Long, offer.reference()));
         let response = self.exchange(node, kind, body, deadline, offer).await?;
         if !response.refused {
-            return Ok(Some(response.body));
+            return Ok(response.body);
         }
         if response.body.is_empty() {
-            return Ok(None);
+            return Err(silent());
         }
         // A refusal with a body refers to a long answer.
         let (_, answer) = Box::pin(long_bodies::fetch(self, node, response.body, deadline)).await.ok_or_else(silent)?;
-        Ok(Some(answer))
+        Ok(answer)
     }
 
     /// Sends one frame, and waits for its response. The deadline begins again while the peer fetches `offer`.

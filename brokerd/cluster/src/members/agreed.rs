@@ -127,7 +127,7 @@ impl Core {
         if status.down_since.is_none() && departure != Departure::Left {
             let has_stopped = departure != Departure::Fenced;
             tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
-            self.parts.counters.count_many(counters::internal::Counter::PeerDown, 1);
+            self.parts.counters.add(brokerd_base::metrics::Counter::PeerDown, 1);
         }
         if let Ok(shown) = self.get_or_add_peer(&peer.name, status.generation, status.address, now) {
             let (unlinked_since, down_since) = (status.unlinked_since.or(Some(now)), status.down_since.or(Some(now)));

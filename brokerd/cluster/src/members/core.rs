@@ -9,15 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use brokerd_base::LogLimit;
 use brokerd_base::alarms::Board;
-use brokerd_base::internal::ClusterMode;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Clock;
 use brokerd_base::router::{Index, Mailboxes, PeerSet};
 use brokerd_base::tickets::Tickets;
 use brokerd_base::time::{NodeClock, wall_millis};
+use brokerd_base::{ClusterMode, LogLimit};
 use brokerd_config as config;
-use counters::internal::Counter;
 use parking_lot::{Mutex, RwLock};
 use platform::watch;
 use proto::peer::MemberRow;
@@ -323,7 +322,7 @@ impl Core {
     pub(crate) fn on_link_up(&self, peer: &Peer) {
         let mut status = peer.status.lock();
         status.on_link_up();
-        self.parts.counters.count_many(Counter::LinkOpened, 1);
+        self.parts.counters.add(Counter::LinkOpened, 1);
         if !peer.is_clock_ahead.load(Ordering::Relaxed) {
             status.error.clear();
         }
@@ -363,7 +362,7 @@ impl Core {
         if was_linked {
             status.unlinked_since = Some(now);
             status.silent_since = now.checked_sub(silence).or(Some(now));
-            self.parts.counters.count_many(Counter::LinkLost, 1);
+            self.parts.counters.add(Counter::LinkLost, 1);
         }
         let has_stopped = status.has_stopped(&peer.name);
         status.error = if has_stopped { "it was stopped".to_owned() } else { trouble };

@@ -66,7 +66,7 @@ impl Core {
         self.end_lease(peer);
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| {
             self.hot.set_expected_back(peer.slot, true);
-            queue.enter_offline_mode(self.parts.settings.away_queue)
+            queue.enter_offline_mode(self.parts.settings.offline_queue)
         });
         self.settle_released(released);
         if is_relieved {

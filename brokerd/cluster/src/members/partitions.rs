@@ -22,7 +22,7 @@ pub(crate) const fn has_only_own_store(core: &Core) -> bool {
 pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
     let has_ended = {
         let status = peer.status.lock();
-        let is_missing = status.unlinked_since.is_some_and(|since| since.elapsed() < core.parts.settings.away_time);
+        let is_missing = status.unlinked_since.is_some_and(|since| since.elapsed() < core.parts.settings.offline_time);
         if !is_missing || status.has_stopped(&peer.name) || status.is_leaving(&peer.name) {
             return false;
         }
@@ -34,7 +34,7 @@ pub(crate) fn is_partitioned(core: &Core, peer: &Peer) -> bool {
     !has_ended || core.is_partitioned_from(peer)
 }
 
-pub(crate) fn has_just_relinked(peer: &Peer) -> bool {
+fn has_just_relinked(peer: &Peer) -> bool {
     peer.status.lock().relinked_at.is_some_and(|at| at.elapsed() < RELINK_GRACE)
 }
 

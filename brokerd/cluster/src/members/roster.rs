@@ -53,7 +53,7 @@ impl Roster {
 
     /// Also returns the table to store, whenever it changes.
     pub(crate) fn restore_generations(&self, mut generations: Generations) -> watch::Receiver<Generations> {
-        // An earlier version may have run in between, and stores only the members.
+        // The file of generations may be missing.
         for name in self.awaited.keys() {
             generations.record(name, 0, false);
         }

@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::is_full_store_filter;
-use brokerd_base::router::{Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter};
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
+use brokerd_base::router::{
+    Index, Matches, Outbound, Outcome, PeerSlot, Weight, is_full_queue_filter, is_full_store_filter,
+};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
@@ -62,7 +63,7 @@ impl Core {
                 self.hot.with_queue(slot, |queue| {
                     if self.hot.failing_over_peers().contains(slot) {
                         queue.push(&mut vec![outbound]);
-                        self.parts.counters.count_many(Counter::WillsHeldForFailover, 1);
+                        self.parts.counters.add(Counter::WillsHeldForFailover, 1);
                     }
                 });
             }

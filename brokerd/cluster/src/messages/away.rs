@@ -151,8 +151,7 @@ fn detach_from_publisher(mut outbound: Outbound, most: Qos, released: &mut Relea
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use brokerd_base::internal::TicketKind;
-    use brokerd_base::router::Ticket;
+    use brokerd_base::router::{Ticket, TicketKind};
     use mqtt::Message;
     use proto::peer::forward_refused::Why;
     use proto::peer::{ForwardAck, ForwardRefused};
@@ -163,7 +162,7 @@ mod tests {
         let mut message = Message::new("t", &[], &[b'x'; 100]);
         message.qos = qos;
         message.id.sequence = token;
-        let ticket = Some(Ticket { worker: 0, token });
+        let ticket = Some(Ticket::new(0, token));
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
     }
 
@@ -345,15 +344,16 @@ mod tests {
 
     #[test]
     fn only_accepted_messages_are_parked_within_the_limit() {
-        let tokens = [1, TicketKind::Accepted.token(2), TicketKind::Accepted.token(3)];
+        let of_kind = |(token, kind)| Outbound { ticket: Some(Ticket { worker: 0, token, kind }), ..outbound(token, Qos::AtLeastOnce) };
+        let kinds = [(1, TicketKind::Refusable), (2, TicketKind::Accepted), (3, TicketKind::Accepted)];
         let mut queue = Queue::new(1);
-        queue.push(&mut tokens.map(|token| outbound(token, Qos::AtLeastOnce)).into());
+        queue.push(&mut kinds.map(of_kind).into());
         let released = queue.refuse_or_park(Vec::new(), cost(&outbound(0, Qos::AtLeastOnce)));
         let outcomes: Vec<_> = released.settled.iter().map(|(_, outcome)| *outcome).collect();
         assert_eq!(outcomes, [Outcome::Full, Outcome::Done, Outcome::Full]);
         assert!(!queue.is_congested());
         queue.leave_offline_mode();
-        assert_eq!(drain_frames(&mut queue), [(tokens[1], true)]);
+        assert_eq!(drain_frames(&mut queue), [(2, true)]);
     }
 
     #[test]

@@ -10,8 +10,6 @@ use super::shared_set::AtomicPeerSet;
 pub(crate) struct FloodState {
     /// See [`node_id`]. By slot.
     ids: [AtomicU64; PeerSet::CAPACITY],
-    /// The peers that read ids. Older nodes need names.
-    id_readers: AtomicPeerSet,
     /// The peers for which flooded messages are being batched.
     batched: AtomicPeerSet,
 }
@@ -19,7 +17,7 @@ pub(crate) struct FloodState {
 impl Default for FloodState {
     fn default() -> Self {
         let ids = std::array::from_fn(|_| AtomicU64::new(0));
-        Self { ids, id_readers: AtomicPeerSet::default(), batched: AtomicPeerSet::default() }
+        Self { ids, batched: AtomicPeerSet::default() }
     }
 }
 
@@ -28,17 +26,11 @@ impl FloodState {
         self.id_cell(slot).store(node_id(name), Ordering::Release);
     }
 
-    pub(crate) fn set_supports_node_ids(&self, slot: PeerSlot, is_so: bool) {
-        self.id_readers.set(slot, is_so);
-    }
 
     pub(crate) fn id(&self, slot: PeerSlot) -> u64 {
         self.id_cell(slot).load(Ordering::Acquire)
     }
 
-    pub(crate) fn supports_node_ids(&self, slot: PeerSlot) -> bool {
-        self.id_readers.get().contains(slot)
-    }
 
     /// Records whether messages wait for a peer whose link has not been woken. Returns the previous value.
     pub(crate) fn set_batched(&self, slot: PeerSlot, is_so: bool) -> bool {

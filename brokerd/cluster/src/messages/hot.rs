@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::Service;
 use brokerd_base::router::{PeerSet, PeerSlot};
-use counters::internal::Counter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -26,9 +25,9 @@ impl SharedCounters {
     pub(crate) const fn new(block: Arc<Counters>) -> Self {
         Self(Mutex::new(block))
     }
-    pub(crate) fn count_many(&self, metric: Counter, n: u64) {
+    pub(crate) fn add(&self, metric: Counter, n: u64) {
         if n > 0 {
-            self.0.lock().count_many(metric, n);
+            self.0.lock().add(metric, n);
         }
     }
 }

@@ -125,7 +125,7 @@ fn groups_to_serve(
     let matches = |text: &&String| topic::parse_share(text).is_some_and(|(_, filter)| topic::matches(filter, topic));
     let mut groups: Vec<Arc<str>> =
         sent.serve_groups.iter().filter(matches).map(|text| Arc::from(text.as_str())).collect();
-    let is_flooded = !sent.flooded.is_empty() || !sent.flooded_ids.is_empty();
+    let is_flooded = !sent.flooded_ids.is_empty();
     if is_flooded && !here.index.groups().is_empty() {
         let is_named = |text: &str| sent.serve_groups.iter().chain(&sent.served_groups).any(|named| named == text);
         groups.append(&mut here.index.groups().unserved(topic, here.node, &rivals(sent), is_named));

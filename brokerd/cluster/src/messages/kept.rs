@@ -1,9 +1,8 @@
 //! Messages that a peer cannot take now, and that no publisher would repeat. They stay beside its queue, where they hold
 //! up nobody.
 
-use brokerd_base::internal::TicketKind;
 use brokerd_base::registry::is_delayed;
-use brokerd_base::router::{Outbound, Outcome};
+use brokerd_base::router::{Outbound, Outcome, TicketKind};
 use mqtt::{MessageId, Qos};
 
 use super::queue::{Queue, ReleaseOutcome, SentFrame, cost};

@@ -4,8 +4,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use brokerd_base::internal::TicketKind;
-use brokerd_base::router::Outbound;
+use brokerd_base::router::{Outbound, TicketKind};
 use proto::peer;
 
 /// Nobody would send the message again.
@@ -20,7 +19,7 @@ pub(crate) const FULL_BUT_KEPT: i32 = 4;
 
 #[inline]
 pub(crate) fn of(outbound: &Outbound) -> u64 {
-    if mqtt::internal::is_unrepeatable(&outbound.message) {
+    if outbound.message.is_unrepeatable() {
         UNREPEATABLE
     } else if TicketKind::of(outbound.ticket) == TicketKind::Mqtt3 {
         MQTT3

@@ -3,8 +3,7 @@
 
 use std::collections::VecDeque;
 
-use brokerd_base::internal::TicketKind;
-use brokerd_base::router::{Outbound, Outcome, Share, Ticket};
+use brokerd_base::router::{Outbound, Outcome, Share, Ticket, TicketKind};
 use mqtt::Qos;
 use proto::peer::ForwardAck;
 
@@ -219,8 +218,7 @@ impl Queue {
     fn batch(&self, number: u64, from: u64, messages: &[Outbound]) -> Batch {
         let is_awaited = |one: &Outbound| {
             // The wills of a stopping node have no tickets, but the workers of the peer may have ended too.
-            let has_no_publisher =
-                || from < self.in_doubt_to.max(self.backlog_to) || mqtt::internal::is_unrepeatable(&one.message);
+            let has_no_publisher = || from < self.in_doubt_to.max(self.backlog_to) || one.message.is_unrepeatable();
             one.ticket.is_some() || one.message.qos > Qos::AtMostOnce && has_no_publisher()
         };
         let is_last = self.resend_after.is_none() && self.waiting.is_empty();
@@ -340,14 +338,14 @@ mod tests {
     fn outbound(token: u64, qos: Qos) -> Outbound {
         let mut message = Message::new("t", &[], &[b'x'; 100]);
         message.qos = qos;
-        let ticket = (qos != Qos::AtMostOnce).then_some(Ticket { worker: 0, token });
+        let ticket = (qos != Qos::AtMostOnce).then_some(Ticket::new(0, token));
         Outbound { message: Arc::new(message), ticket, share: None, retained_at: 0 }
     }
     fn ack_up_to(number: u64) -> ForwardAck {
         ForwardAck { up_to: number, ..ForwardAck::default() }
     }
     fn done(token: u64) -> (Ticket, Outcome) {
-        (Ticket { worker: 0, token }, Outcome::Done)
+        (Ticket::new(0, token), Outcome::Done)
     }
     fn three_frames() -> Queue {
         let mut queue = Queue::new(1 << 20);
@@ -463,7 +461,7 @@ mod tests {
         let frame = queue.next().unwrap();
         let refused = vec![ForwardRefused { number: frame.number, index: 0, ..ForwardRefused::default() }];
         let acked = queue.on_ack(&ForwardAck { up_to: frame.number, refused, ..ForwardAck::default() });
-        assert_eq!(acked.settled, [(Ticket { worker: 0, token: 1 }, Outcome::Full)], "it could not be kept there");
+        assert_eq!(acked.settled, [(Ticket::new(0, 1), Outcome::Full)], "it could not be kept there");
         assert_eq!(acked.in_doubt.len(), 1);
         queue.push(&mut vec![outbound(3, Qos::ExactlyOnce)]);
         queue.set_in_doubt(false);
@@ -484,7 +482,7 @@ mod tests {
         for (number, why, outcome) in [(1, Why::Full, Outcome::FullThere), (2, Why::StoreDown, Outcome::Full)] {
             let refused = vec![ForwardRefused { number, index: 0, why: why.into() }];
             let settled = queue.on_ack(&ForwardAck { up_to: number, refused, ..ForwardAck::default() }).settled;
-            assert_eq!(settled, [(Ticket { worker: 0, token: number }, outcome)]);
+            assert_eq!(settled, [(Ticket::new(0, number), outcome)]);
         }
     }
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use brokerd_base::LogLimit;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Clock;
 use brokerd_base::retain::{Change, Content, Full, Retained, RetainedWriter, Stamp, digest};
 use brokerd_base::router::OnDelivered;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
@@ -100,7 +100,7 @@ impl RetainedReplica {
                 Ok(Some(what)) => kept.push(Change { what, ..change }),
                 Ok(None) => {}
                 Err(metric) => {
-                    self.counters.count_many(metric, 1);
+                    self.counters.add(metric, 1);
                     taken.refused += 1;
                     taken.store_full += usize::from(matches!(metric, Counter::RetainedFull));
                 }
@@ -154,7 +154,7 @@ impl RetainedReplica {
     /// far ahead.
     pub(crate) fn is_rejected(&self, topic: &str, stamp: Stamp) -> bool {
         if self.clock.merge(stamp.hlc).is_err() {
-            self.counters.count_many(Counter::RetainedUnbelieved, 1);
+            self.counters.add(Counter::RetainedUnbelieved, 1);
             return true;
         }
         let unfit = self.rejected.lock();

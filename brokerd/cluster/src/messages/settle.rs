@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use brokerd_base::internal::TicketKind;
 use brokerd_base::registry::is_sent_once;
-use brokerd_base::router::{Outbound, Outcome};
+use brokerd_base::router::{Outbound, Outcome, TicketKind};
 use mqtt::Qos;
 use proto::peer::forward_refused::Why;
 

@@ -125,11 +125,8 @@ fn refusal_alarm(name: &str, status: &PeerStatus, objection: LinkRefusal, patien
         }
         Reason::Protocol => {
             let what = Description::new(
-                format!(
-                    "`{name}` is alive but cannot join: it shares no version of the peer protocol with this node \
-                 ({trouble})"
-                ),
-                "Upgrade the older node.",
+                format!("`{name}` is alive, but its version cannot join this node ({trouble})"),
+                "Upgrade one release at a time, as the changelog describes.",
             );
             AlarmCause::critical("protocol", name, what, STATUS_COMMAND)
         }

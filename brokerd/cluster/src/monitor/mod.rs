@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::internal::ClusterMode;
+use brokerd_base::ClusterMode;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Boxed;
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use platform::watch;
 use proto::peer::MemberRow;
 use proto::peer::member_row::State as RowState;
@@ -249,7 +249,7 @@ impl Monitor {
         let core = &self.core;
         let has_stopped = status.has_stopped(&peer.name);
         tracing::warn!(peer = %peer.name, has_stopped, "a member is down");
-        core.parts.counters.count_many(Counter::PeerDown, 1);
+        core.parts.counters.add(Counter::PeerDown, 1);
         peer.status.lock().down_since = Some(now);
         let was_up = core.hot.up_peers().contains(peer.slot);
         let await_failover = || {
@@ -289,7 +289,7 @@ impl Monitor {
         let is_away = core.hot.peers_expected_back().contains(peer.slot);
         let keeps_sessions = core.parts.mode.has_database() && core.hot.failing_over_peers().contains(peer.slot);
         let grace = if is_away {
-            settings.away_time.max(settings.route_grace)
+            settings.offline_time.max(settings.route_grace)
         } else if keeps_sessions || peer.has_address() {
             settings.route_grace
         } else {
@@ -298,7 +298,7 @@ impl Monitor {
         if core.is_member(peer) || downtime < grace {
             return;
         }
-        if keeps_sessions && downtime < settings.away_time {
+        if keeps_sessions && downtime < settings.offline_time {
             // Without its routes, this node would acknowledge the messages for its sessions, and lose them.
             return core.refuse_held_messages(peer);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::LogLimit;
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: PeerListener) {
             biased;
             Some(refused) = links.join_next() => {
                 if let Ok(Some(refused)) = refused {
-                    core.parts.counters.count_many(Counter::PeerRefused, 1);
+                    core.parts.counters.add(Counter::PeerRefused, 1);
                     if let Some(count) = quiet.record() {
                         tracing::warn!(count, "closed a connection to the peer port: {refused}");
                     }
@@ -47,7 +47,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: PeerListener) {
             }
         };
         let Ok(permit) = handshakes.clone().try_acquire_owned() else {
-            core.parts.counters.count_many(Counter::PeerRefused, 1);
+            core.parts.counters.add(Counter::PeerRefused, 1);
             continue;
         };
         let core = core.clone();

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::PeerSet;
-use counters::internal::Counter;
 use proto::peer::frame::Body;
 use proto::peer::refused::Reason;
 use proto::peer::{ForwardAck, Link, Members, Rows, RowsAck};
@@ -25,7 +25,6 @@ use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::queue::AckOutcome;
 use crate::routes::TableHead;
-use crate::versions;
 
 const BACKOFF: std::ops::RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_secs(1);
 /// The longest backoff while the peer is not yet down, so that a repaired link can reopen in time.
@@ -71,7 +70,7 @@ pub(crate) async fn run(core: Arc<Core>, peer: Arc<Peer>) {
             core.superseded_tx.send_replace(refused.generation);
         }
         if matches!(&ended, HandshakeError::BadProof) {
-            core.parts.counters.count_many(Counter::PeerRefused, 1);
+            core.parts.counters.add(Counter::PeerRefused, 1);
         }
         tracing::debug!(peer = %peer.name, "the link is closed: {ended}");
         let is_down = peer.status.lock().down_since.is_some();
@@ -138,8 +137,6 @@ async fn open(core: &Core, peer: &Peer) -> Result<(DialedLink, DialedLink), Hand
         let refusal = Refusal(Default::default(), "it has restarted in the meantime".to_owned());
         return Err(HandshakeError::Rejected(refusal));
     }
-    peer.pending_requests.set_takes_long_bodies(versions::takes_long_bodies(&welcome.version));
-    core.hot.flood.set_supports_node_ids(peer.slot, messages.welcome.takes_ids);
     core.hot.with_queue(peer.slot, |queue| {
         queue.resume(messages.welcome.received);
         queue.repeat_adopted_unless_from(Some(welcome.generation));
@@ -189,7 +186,7 @@ async fn read_control(core: &Core, peer: &Peer, mut reader: Reader) -> io::Resul
 }
 
 pub(crate) fn apply_rows(core: &Core, peer: &Peer, rows: Rows) -> io::Result<()> {
-    core.parts.counters.count_many(Counter::RowsReceived, rows.rows.len() as u64);
+    core.parts.counters.add(Counter::RowsReceived, rows.rows.len() as u64);
     if !rows.snapshot {
         let withdrawn = rows.rows.iter().filter(|row| !row.present).map(|row| row.filter.as_str());
         partitions::record_withdrawn_groups(core, withdrawn);
@@ -264,7 +261,7 @@ fn on_forward_ack(core: &Core, peer: &Peer, ack: &ForwardAck) {
     if !unstored.is_empty() || !copies.is_empty() {
         super::unstored::keep(core, peer, unstored, copies);
     }
-    core.parts.counters.count_many(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
+    core.parts.counters.add(Counter::MessagesForwardAcked, (settled.len() + in_doubt.len()) as u64);
     core.hold_orphans(&peer.name, in_doubt);
     settle_tickets(&*core.parts.mailboxes, settled);
     if is_relieved {

@@ -7,7 +7,6 @@ use brokerd_base::router::{Outbound, PeerSet, PeerSlot};
 use proto::peer::Message;
 
 use crate::members::core::Core;
-use crate::messages::flood::node_id;
 use crate::routes::coalesce;
 
 impl Core {
@@ -23,22 +22,15 @@ impl Core {
         }
     }
 
-    /// Tells `receiver` which peers get the message by flooding.
-    pub(crate) fn encode_flooded_peers(&self, receiver: PeerSlot, flooded: PeerSet, message: &mut Message) {
-        let flood = &self.hot.flood;
-        if flood.supports_node_ids(receiver) {
-            message.flooded_ids.reserve_exact(flooded.len() as usize);
-            message.flooded_ids.extend(flooded.iter().map(|slot| flood.id(slot)));
-        } else {
-            message.flooded = self.names(flooded);
-        }
+    /// Tells the receiver which peers get the message by flooding.
+    pub(crate) fn encode_flooded_peers(&self, flooded: PeerSet, message: &mut Message) {
+        message.flooded_ids.reserve_exact(flooded.len() as usize);
+        message.flooded_ids.extend(flooded.iter().map(|slot| self.hot.flood.id(slot)));
     }
 
     /// The other peers that got a message by flooding.
     pub(crate) fn other_flooded_peers(&self, message: &Message) -> Vec<(PeerSlot, Arc<str>)> {
-        let ids: Vec<u64> =
-            message.flooded.iter().map(|name| node_id(name)).chain(message.flooded_ids.clone()).collect();
-        let is_listed = |slot| ids.contains(&self.hot.flood.id(slot));
+        let is_listed = |slot| message.flooded_ids.contains(&self.hot.flood.id(slot));
         let peers = self.peers.lock();
         peers.values().filter(|peer| is_listed(peer.slot)).map(|peer| (peer.slot, peer.name.clone())).collect()
     }

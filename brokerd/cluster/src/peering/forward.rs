@@ -5,13 +5,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::internal::peers_with_only_histories;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
     Delivery, Forward, GroupDelivery, GroupFlags, LogEntry, LogRead, Mailboxes, NodeTag, OnDelivered, Outbound,
     Outcome, PeerSet, PeerSlot, Subscribers, Ticket, Weight,
 };
-use counters::internal::Counter;
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
@@ -42,7 +41,7 @@ impl Core {
         if self.parts.mode.has_replicas() && self.hot.failing_over_peers().contains(peer) {
             // The peer's queue would fill and block the publishers of QoS 0, which need no quorum.
             batch.retain(|outbound| outbound.message.qos != mqtt::Qos::AtMostOnce || outbound.ticket.is_some());
-            self.parts.counters.count_many(Counter::DroppedPeerDown, count - batch.len() as u64);
+            self.parts.counters.add(Counter::DroppedPeerDown, count - batch.len() as u64);
         }
         let is_up = self.hot.up_peers().contains(peer);
         let for_histories = if is_up { Vec::new() } else { self.only_for_histories(peer, batch) };
@@ -53,7 +52,7 @@ impl Core {
             let is_up = self.hot.up_peers().contains(peer);
             if !is_up && !self.parts.mode.has_database() {
                 let dropped = queue.drop_for_histories(batch, &for_histories);
-                self.parts.counters.count_many(Counter::HistoryDropped, dropped);
+                self.parts.counters.add(Counter::HistoryDropped, dropped);
                 kept = queue.push_while_offline(batch, &mut released);
             }
             let new = batch.len();
@@ -70,14 +69,14 @@ impl Core {
             if self.parts.mode.has_database() {
                 return self.hold_for_slot(peer, std::mem::take(batch));
             }
-            self.parts.counters.count_many(Counter::MessagesAway, kept);
+            self.parts.counters.add(Counter::MessagesAway, kept);
             if released.lost > 0 && self.hot.peers_expected_back().contains(peer) {
                 self.log_full_offline_queue(peer);
             }
             return self.settle_released(released);
         };
-        self.parts.counters.count_many(Counter::DroppedPeerQueueFull, dropped);
-        self.parts.counters.count_many(Counter::MessagesForward, count - dropped);
+        self.parts.counters.add(Counter::DroppedPeerQueueFull, dropped);
+        self.parts.counters.add(Counter::MessagesForward, count - dropped);
         if may_gather {
             self.hot.flood.set_batched(peer, true);
             return;
@@ -97,7 +96,7 @@ impl Core {
         let peers = PeerSet::default().with(peer);
         let is_only_for_history = |outbound: &&Outbound| {
             !may_be_job(outbound)
-                && !peers_with_only_histories(&self.parts.index, outbound.message.topic(), peers).is_empty()
+                && !self.parts.index.peers_with_only_histories(outbound.message.topic(), peers).is_empty()
         };
         batch.iter().filter(is_only_for_history).map(|outbound| outbound.message.id).collect()
     }
@@ -127,7 +126,7 @@ impl Core {
         for (message, outbound) in messages.iter_mut().zip(&queued) {
             message.epoch = marks::of(outbound);
             if let Some(share) = outbound.share.as_ref().filter(|share| !share.flooded.is_empty()) {
-                self.encode_flooded_peers(peer, share.flooded, message);
+                self.encode_flooded_peers(share.flooded, message);
             }
         }
         if let Some(first) = messages.first_mut().filter(|_| is_backlog) {
@@ -140,7 +139,7 @@ impl Core {
     /// Handles undelivered messages of a failed peer. Publishers stop waiting, except for messages that other members
     /// of shared groups now get.
     pub(crate) fn settle_released(&self, released: ReleaseOutcome) {
-        self.parts.counters.count_many(Counter::DroppedPeerDown, released.lost);
+        self.parts.counters.add(Counter::DroppedPeerDown, released.lost);
         settle_tickets(&*self.parts.mailboxes, released.settled);
         for Outbound { message, ticket, share, .. } in released.for_groups {
             let Some(share) = share else { continue };
@@ -208,7 +207,7 @@ impl Forward for Core {
     }
 
     fn log(&self, entry: LogEntry, is_expected: bool) {
-        self.partition_log.append(entry, is_expected, self.parts.settings.away_queue);
+        self.partition_log.append(entry, is_expected, self.parts.settings.offline_queue);
     }
 
     fn copy_if_unstored(&self, outbound: Outbound) {
@@ -271,9 +270,6 @@ impl Forward for Core {
         synced.fold(up, PeerSet::without)
     }
 
-    fn peers_resume_fan_outs(&self) -> bool {
-        self.all_peers().iter().all(|peer| crate::versions::resumes_fan_outs(&peer.status.lock().version))
-    }
 
     fn was_suspended(&self) -> bool {
         Self::was_suspended(self)
@@ -335,7 +331,7 @@ async fn run_barrier(core: &Core) {
         let now = Instant::now();
         let (settled, next) = core.barrier.lock().settle(now);
         let timed_out = settled.iter().filter(|(_, outcome)| *outcome == Outcome::TimedOut).count();
-        core.parts.counters.count_many(Counter::SubackTimedOut, timed_out as u64);
+        core.parts.counters.add(Counter::SubackTimedOut, timed_out as u64);
         settle_tickets(&*core.parts.mailboxes, settled);
         let pause = next.map_or(IDLE_WAIT, |next| next.saturating_duration_since(now));
         tokio::select! {

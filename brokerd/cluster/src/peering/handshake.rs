@@ -114,6 +114,9 @@ pub(crate) async fn dial_node(
         let Welcome { node, generation, proof, .. } = &welcome;
         let proven = core.parts.identity.verify_proof(&exporter, Role::Acceptor, node, *generation, proof);
         proven.ok_or(HandshakeError::BadProof)?;
+        if let Err(why) = versions::check_peer(&welcome.version, welcome.protocol, welcome.protocol) {
+            return Err(HandshakeError::Rejected(Refusal(Reason::Protocol, format!("`{node}`: {why}"))));
+        }
         if let Err(error) = core.parts.clock.hear(frame.hlc) {
             return Err(HandshakeError::Rejected(Refusal(Reason::Clock, error.to_string())));
         }
@@ -181,8 +184,8 @@ fn hello(core: &Core, link: Link, session: u64, exporter: &[u8; 32]) -> Hello {
     let identity = &core.parts.identity;
     let proof = identity.proof(identity.ring().current(), exporter, Role::Dialer, &identity.node, own.generation);
     Hello {
-        protocol: core.parts.settings.protocol,
-        oldest: versions::OLDEST,
+        protocol: versions::PROTOCOL,
+        oldest: versions::PROTOCOL,
         cluster: core.parts.identity.cluster.clone(),
         node: core.parts.identity.node.clone(),
         generation: own.generation,
@@ -241,7 +244,7 @@ async fn admit_inner(core: &Core, socket: Incoming) -> Result<Option<AdmittedLin
         version: core.parts.version.clone(),
         proof: proof.into(),
         received,
-        protocol: hello.protocol.min(core.parts.settings.protocol),
+        protocol: versions::PROTOCOL,
         takes_ids: true,
     };
     writer.send(core.parts.clock.now(), Body::Welcome(welcome)).await?;
@@ -265,7 +268,7 @@ fn authenticate(core: &Core, hello: &Hello, exporter: &[u8; 32], stamp: u64) -> 
     let Some(by) = proven.filter(|_| is_named) else {
         return Err(Refusal(Reason::Secret, "it has another cluster secret".to_owned()));
     };
-    if let Err(why) = versions::negotiate(core.parts.settings.protocol, hello.protocol, hello.oldest) {
+    if let Err(why) = versions::check_peer(&hello.version, hello.oldest, hello.protocol) {
         return Err(Refusal(Reason::Protocol, format!("`{}`: {why}", hello.node)));
     }
     if let Err(error) = core.parts.clock.hear(stamp) {

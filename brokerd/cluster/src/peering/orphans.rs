@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Outbound, Outcome, PeerSlot};
 use bytes::Bytes;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use prost::Message as _;
 use proto::peer::Forward;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::links::long_bodies::MAX_LONG_BODY;
 use super::forward::settle_tickets;
 use crate::MemberState;
 use crate::links::requests::Kind;
@@ -156,7 +157,7 @@ impl Core {
     /// Refuses the publishers that wait for a failed peer whose sessions no node has taken over.
     pub(crate) fn refuse_held_messages(&self, peer: &Peer) {
         let earlier = self.orphans.lock().remove(&peer.name).unwrap_or_default().messages;
-        let limit = self.parts.settings.away_queue;
+        let limit = self.parts.settings.offline_queue;
         let (released, is_relieved) = self.hot.with_queue(peer.slot, |queue| queue.refuse_or_park(earlier, limit));
         self.settle_released(released);
         if is_relieved {
@@ -165,7 +166,7 @@ impl Core {
     }
 
     fn refuse_messages(&self, left: Vec<Outbound>) {
-        self.parts.counters.count_many(Counter::DroppedPeerDown, left.len() as u64);
+        self.parts.counters.add(Counter::DroppedPeerDown, left.len() as u64);
         let tickets = left.into_iter().filter_map(|outbound| outbound.ticket).map(|ticket| (ticket, Outcome::Full));
         settle_tickets(&*self.parts.mailboxes, tickets.collect());
     }
@@ -195,9 +196,8 @@ impl Core {
                 return self.hold_orphans(&other, rematch.left.by_ref().collect());
             }
             rematch.frame = next_frame(&mut rematch.left);
-            // Later messages must not wait for one that a node of an earlier version can never take.
-            let max_body = self.working_peers().map(|peer| peer.pending_requests.max_body()).min();
-            let is_too_long = max_body.is_some_and(|max| rematch.frame.iter().any(|one| one.message.heap_size() > max));
+            // Later messages must not wait for one that no link can take.
+            let is_too_long = rematch.frame.iter().any(|one| one.message.heap_size() > MAX_LONG_BODY);
             if self.rematch_frame(&rematch.frame).await {
                 self.settle_frame(std::mem::take(&mut rematch.frame));
             } else if since.elapsed() < self.parts.settings.route_grace && !is_too_long {

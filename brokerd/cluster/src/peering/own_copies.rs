@@ -14,6 +14,7 @@ use prost::Message as _;
 use proto::peer;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::links::long_bodies::MAX_LONG_BODY;
 use super::unstored::{IDS_PER_PAGE, pause_after};
 use crate::links::requests::Kind;
 use crate::members::core::Core;
@@ -69,7 +70,7 @@ pub(crate) async fn copy_unwritten(core: &Core) -> bool {
     let is_held = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| processes.contains(holder));
     let is_stored = |one: &OwnMessage| one.holder.as_ref().is_some_and(|holder| stopped.contains(holder));
     for (peer, process) in peers.iter().zip(&processes) {
-        let max_message = peer.pending_requests.max_body() - 2 * PAGE_BYTES;
+        let max_message = MAX_LONG_BODY - 2 * PAGE_BYTES;
         let needs_copy = |one: &&mut OwnMessage| {
             // With replicas, the next owner of a stopped peer's store keeps the copies only in memory.
             let is_safe = is_held(one) || is_stored(one) && !core.parts.mode.has_replicas();

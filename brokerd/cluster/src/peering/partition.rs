@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{event_order, is_sent_once};
 use brokerd_base::router::{Forward, LogEntry, LogRead, NodeTag, Outbound};
 use bytes::Bytes;
-use counters::internal::Counter;
 use mqtt::{MessageId, Qos, topic};
 use prost::Message;
 use proto::claims::Mark;
 use tokio::time::{Instant, sleep};
 
+use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::claims::wire::{decode_message_id, encode_message_id};
 use crate::links::requests::Kind;
 use crate::members::core::Core;
@@ -100,7 +101,7 @@ fn log_unacknowledged(core: &Core) {
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
 pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
     let request = LogPageRequest::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
-    let max_message = peer.pending_requests.max_body() - PAGE_OVERHEAD;
+    let max_message = MAX_LONG_BODY - PAGE_OVERHEAD;
     let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters, max_message)?;
     let messages = encode_entries(core, &entries);
     let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
@@ -142,10 +143,10 @@ fn matching_entries(
         after = position;
     }
     if dropped > 0 {
-        core.parts.counters.count_many(Counter::DroppedPeerDown, dropped);
+        core.parts.counters.add(Counter::DroppedPeerDown, dropped);
         tracing::warn!(
             dropped,
-            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`, or too long for an earlier version"
+            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`"
         );
     }
     Some((page, has_more.then_some(after)))
@@ -181,7 +182,7 @@ fn decode(core: &Core, body: Bytes, after: MessageId) -> Option<LogRead> {
             Ok(message) => {
                 entries.push(LogEntry::new(decode_message_id(position)?, Arc::new(message), sent.publisher_key))
             }
-            Err(_) => core.parts.counters.count_many(Counter::PublishError, 1),
+            Err(_) => core.parts.counters.add(Counter::PublishError, 1),
         }
     }
     Some(LogRead::Page(entries, next))

@@ -1,5 +1,5 @@
 //! Lease requests and their responses. One task polls all peers, usually in datagrams, which cost a fraction of a
-//! frame. An unanswered request is repeated on the link, which also serves older nodes.
+//! frame. An unanswered request is repeated on the link.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::{allow_reserve, fail_for_space, is_will_or_last_event};
-use brokerd_base::registry::{ClusterRegistry, is_delayed, is_sent_once, is_will};
+use brokerd_base::metrics::Counter;
+use brokerd_base::registry::{ClusterRegistry, is_delayed, is_sent_once, is_will, is_will_or_last_event};
 use brokerd_base::router::{OnDelivered, Outbound, Outcome};
-use counters::internal::Counter;
 use proto::peer::Forward;
 use proto::peer::forward_refused::Why;
 
@@ -34,7 +33,7 @@ pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &
     if !peer.received.lock().accept(generation, forward.number, forward.ack) {
         return;
     }
-    core.parts.counters.count_many(Counter::MessagesForwardReceived, forward.messages.len() as u64);
+    core.parts.counters.add(Counter::MessagesForwardReceived, forward.messages.len() as u64);
     let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
     let frame = Frame { peer, generation, forward, is_backlog, keeps_mqtt3: keeps_mqtt3_messages(core, peer, forward) };
     let (messages, kept) = frame.decode(core);
@@ -55,10 +54,10 @@ pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &
         done.allow_delay();
     }
     if is_backlog {
-        allow_reserve(&done);
+        done.allow_reserve();
         // The first copy of a dropped duplicate may be only in memory, so the sender must keep its own.
         if messages.len() < forward.messages.len() && is_disk_full(core) {
-            fail_for_space(&done);
+            done.fail_for_space();
         }
     }
     // Retain before delivery, so that later subscribers find the message (cluster-traps 15).
@@ -84,7 +83,7 @@ impl<'a> Frame<'a> {
                 Ok(mut message) => {
                     let is_marked = sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3;
                     if is_marked {
-                        mqtt::internal::mark_unrepeatable(&mut message);
+                        message.mark_unrepeatable();
                     }
                     if (is_marked || is_backlog) && *may_overflow.get_or_insert_with(|| is_disk_full(core)) {
                         kept.extend(repeats::key(sent).map(|key| (messages.len(), key)));
@@ -99,7 +98,7 @@ impl<'a> Frame<'a> {
                     if sent.stamp != 0 {
                         core.replica.reject(&peer.name, sent, &bad);
                     }
-                    core.parts.counters.count_many(Counter::PublishError, 1);
+                    core.parts.counters.add(Counter::PublishError, 1);
                     tracing::debug!(peer = %peer.name, "dropped a message: {bad}");
                 }
             }
@@ -154,14 +153,14 @@ fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
     let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.mode.has_database()) else { return false };
     forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
         && !store.is_down()
-        && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.away_queue)
+        && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.offline_queue)
 }
 
 /// The peers for which [`keeps_mqtt3_messages`] is false while the store refuses messages.
 pub(super) fn peers_without_mqtt3_allowance(core: &Core) -> Vec<Arc<str>> {
     let mut peers = core.all_peers();
     if !core.parts.mode.has_database() && core.replica.keeper.as_ref().is_some_and(|store| !store.is_down()) {
-        peers.retain(|peer| peer.mqtt3_allowance.is_exceeded(core.parts.settings.away_queue));
+        peers.retain(|peer| peer.mqtt3_allowance.is_exceeded(core.parts.settings.offline_queue));
     }
     peers.iter().map(|peer| peer.name.clone()).collect()
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use brokerd_base::registry::{Boxed, LocalSessions, Service};
 use bytes::Bytes;
-use prost::Message;
-use proto::peer::{CopyTaken, Request, Response};
+use proto::peer::{Request, Response};
 use tokio::time::Instant;
 
 use super::retained;
@@ -16,7 +15,7 @@ use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
 use crate::members::peer::Peer;
-use crate::{AskError, claims, versions};
+use crate::{AskError, claims};
 
 /// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
 /// too long for a link.
@@ -67,10 +66,6 @@ async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, kind: u32, 
         kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
         kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, body)),
         kind if kind == Kind::Part as u32 => peer.pending_requests.offers.part(body),
-        // Without a clear refusal, the old node holds its acknowledgements back for seconds at each attempt.
-        kind if kind == Kind::Copies as u32 => {
-            Some(CopyTaken { full: true, ..CopyTaken::default() }.encode_to_vec().into())
-        }
         _ => None,
     }
 }
@@ -102,10 +97,6 @@ impl claims::Peers for ClaimLinks {
         peer.is_some_and(|peer| peer.is_linked())
     }
 
-    fn shares_barriers(&self, node: &str) -> bool {
-        let peer = self.0.upgrade().and_then(|core| core.peer(node));
-        peer.is_some_and(|peer| versions::shares_barriers(&peer.status.lock().version))
-    }
 
     fn possible_subscribers(&self, filter: &str) -> Vec<String> {
         let Some(core) = self.0.upgrade() else { return Vec::new() };

@@ -47,10 +47,6 @@ fn is_needed(core: &Core, peer: &Peer) -> bool {
         && (misses_member || core.awaits_members() || !core.missing_members().is_empty())
 }
 
-/// Versions up to commit d0a5c69 refuse the request.
-pub(crate) async fn is_supported_by(peer: &Peer) -> bool {
-    peer.pending_requests.request(&peer.name, Kind::Roster, Bytes::new(), TIMEOUT).await.is_ok()
-}
 
 pub(super) fn answer(core: &Core, body: Bytes) -> Bytes {
     apply(core, body);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use parking_lot::Mutex;
 use proto::peer::frame::Body;
 use proto::peer::member_row::State;
@@ -151,7 +151,7 @@ pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     };
     let hash = head.hash.to_be_bytes().to_vec().into();
     let [lease_ms, grace_ms] = [core.lease, grace].map(|time| u32::try_from(time.as_millis()).unwrap_or_default());
-    core.parts.counters.count_many(Counter::LeaseProlonged, u64::from(grace_ms > 0));
+    core.parts.counters.add(Counter::LeaseProlonged, u64::from(grace_ms > 0));
     let takes_pulses = core.probes.read().strong_count() > 0;
     Head { id, generation: core.generation(), version: head.version, hash, lease_ms, takes_pulses, grace_ms }
 }
@@ -238,7 +238,7 @@ async fn write_control(
         while writer.len() < MAX_WRITE_BYTES {
             let rows = outbox.feed.lock().as_mut().and_then(|feed| core.routes.next(feed));
             let Some(rows) = rows else { break };
-            core.parts.counters.count_many(Counter::RowsSent, rows.rows.len() as u64);
+            core.parts.counters.add(Counter::RowsSent, rows.rows.len() as u64);
             writer.push(stamp, Body::Rows(rows))?;
         }
         if !writer.is_flushed() {

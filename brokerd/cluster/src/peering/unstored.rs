@@ -4,14 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use bytes::{Buf, BufMut, Bytes};
-use counters::internal::Counter;
 use mqtt::MessageId;
 use tokio::time::Instant;
 
 use crate::links::requests::Kind;
 use crate::members::core::Core;
-use crate::members::partitions;
 use crate::members::peer::Peer;
 use crate::messages::queue::SentFrame;
 
@@ -25,7 +24,7 @@ const ID_BYTES: usize = 18;
 pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec<SentFrame>) {
     if core.parts.mode.has_database() {
         let lost = frames.iter().map(|frame| frame.messages.len() as u64).sum();
-        core.parts.counters.count_many(Counter::StoreRefused, lost);
+        core.parts.counters.add(Counter::StoreRefused, lost);
         if lost > 0
             && let Some(count) = core.refused_backlog_log.record()
         {
@@ -46,7 +45,6 @@ pub(super) fn keep(core: &Core, peer: &Peer, frames: Vec<SentFrame>, copies: Vec
 
 /// Runs until it is dropped with the links.
 pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
-    let mut has_answered = false;
     loop {
         while let (Some(last), _) = core.hot.with_queue(peer.slot, |queue| queue.last_unstored()) {
             let started = Instant::now();
@@ -55,7 +53,7 @@ pub(super) async fn forget_when_stored<T>(core: &Core, peer: &Peer) -> T {
                 // The peer counts later copies as forgotten too, and may be about to stop.
                 continue;
             }
-            Box::pin(forget_finished(core, peer, last, &mut has_answered)).await;
+            Box::pin(forget_finished(core, peer, last)).await;
             tokio::time::sleep(pause_after(started)).await;
         }
         peer.refused_backlog.notified().await;
@@ -68,43 +66,18 @@ pub(super) fn pause_after(started: Instant) -> Duration {
 }
 
 /// Forgets the messages that have left the peer's overflow. So the queues of its sessions limit the copies too.
-async fn forget_finished(core: &Core, peer: &Peer, last: u64, has_answered: &mut bool) {
+async fn forget_finished(core: &Core, peer: &Peer, last: u64) {
     let (ids, _) = core.hot.with_queue(peer.slot, |queue| queue.unstored_ids());
     let mut finished = BTreeSet::new();
     for page in ids.chunks(IDS_PER_PAGE) {
-        match peer.pending_requests.request_if_supported(&peer.name, Kind::Unwritten, encode_ids(page), TIMEOUT).await {
-            Ok(Some(answer)) => {
-                *has_answered = true;
-                finished.extend(page.iter().zip(answer).filter(|(_, byte)| *byte == 0).map(|(id, _)| *id));
-            }
-            // An overloaded peer refuses requests too.
-            Ok(None) if !*has_answered && !super::roster::is_supported_by(peer).await => {
-                return limit_copies(core, peer);
-            }
-            _ => break,
-        }
+        let Ok(answer) = peer.pending_requests.request(&peer.name, Kind::Unwritten, encode_ids(page), TIMEOUT).await else { break };
+        finished.extend(page.iter().zip(answer).filter(|(_, byte)| *byte == 0).map(|(id, _)| *id));
     }
     if !finished.is_empty() {
         core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(last, |id| finished.contains(&id)));
     }
 }
 
-/// An earlier version has no overflow, and never confirms. It gets the messages when it restarts.
-fn limit_copies(core: &Core, peer: &Peer) {
-    // A backlog may have taken one `cluster.offline_queue` already.
-    let limit = core.parts.settings.away_queue.saturating_mul(2);
-    let (skipped, _) = core.hot.with_queue(peer.slot, |queue| queue.limit_unstored(limit));
-    core.parts.counters.count_many(Counter::UnstoredSkipped, skipped);
-    if skipped > 0
-        && let Some(count) = core.offline_queue_log.record()
-    {
-        tracing::error!(
-            count,
-            peer = %peer.name,
-            "a peer loses messages beyond twice `cluster.offline_queue`: free space on its disk, and upgrade it"
-        );
-    }
-}
 
 /// One byte for each id: 0 if a restart would no longer lose that message. An empty answer confirms nothing.
 pub(super) async fn answer_unwritten(core: &Core, peer: &Peer, body: &[u8]) -> Option<Bytes> {
@@ -142,20 +115,14 @@ fn decode_ids(bytes: &[u8]) -> Option<Vec<MessageId>> {
     bytes.chunks(ID_BYTES).map(decode).collect()
 }
 
-/// See [`brokerd_base::registry::LocalSessions::has_stored_backlog`]. An earlier version never confirms.
+/// See [`brokerd_base::registry::LocalSessions::has_stored_backlog`].
 pub(crate) async fn has_stored(peer: &Peer, and_log: bool) -> bool {
     let answer = peer.pending_requests.request(&peer.name, Kind::BacklogStored, encode(and_log), TIMEOUT).await;
     answer.is_ok_and(|answer| answer == encode(true))
 }
 
-/// An earlier version cannot tell. It reads the log right after its link has returned.
 pub(crate) async fn may_need_log(peer: &Peer) -> bool {
-    match peer.pending_requests.request_if_supported(&peer.name, Kind::BacklogStored, encode(true), TIMEOUT).await {
-        Ok(Some(answer)) => answer != encode(true),
-        // An overloaded peer refuses requests too.
-        Ok(None) => partitions::has_just_relinked(peer) || super::roster::is_supported_by(peer).await,
-        Err(_) => true,
-    }
+    !has_stored(peer, true).await
 }
 
 pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) -> bool {

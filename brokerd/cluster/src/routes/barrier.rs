@@ -97,7 +97,7 @@ mod tests {
     const B: PeerSlot = PeerSlot(127);
 
     fn ticket(token: u64) -> Ticket {
-        Ticket { worker: 0, token }
+        Ticket::new(0, token)
     }
     fn barrier(now: Instant) -> Barrier {
         let mut barrier = Barrier::new(Duration::from_millis(500), Duration::from_millis(400));

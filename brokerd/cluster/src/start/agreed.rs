@@ -40,7 +40,6 @@ impl Cluster {
     }
 
     /// Sends new routes only in full frames, until the result is dropped. SUBACKs wait meanwhile.
-    #[doc(hidden)]
     #[must_use]
     pub fn batch_routes(&self) -> impl Sized + Send + '_ {
         self.shared.core.routes.batch()
@@ -100,14 +99,12 @@ impl Cluster {
     }
 
     /// Whether nothing listens at the address of a peer.
-    #[doc(hidden)]
     #[must_use]
     pub fn refuses_connections(&self, node: &str) -> bool {
         self.shared.core.peer(node).is_some_and(|peer| peer.status.lock().refused_since.is_some())
     }
 
     /// Announces routes before they have a subscriber, or withdraws those that still have none. Not for shared groups.
-    #[doc(hidden)]
     pub fn expect_routes(&self, filters: &[Arc<str>], is_expected: bool) {
         let _batch = self.batch_routes();
         self.shared.core.expect_routes(filters, is_expected);
@@ -146,7 +143,6 @@ impl Cluster {
     }
 
     /// Like [`Self::flush_members`]. After each advance, `report` gets the members that this node still waits for.
-    #[doc(hidden)]
     pub async fn flush_members_reporting(&self, report: &(dyn Fn(Vec<String>) + Sync)) {
         let core = &self.shared.core;
         let marked = |peer: Arc<Peer>| (core.hot.with_queue(peer.slot, |queue| queue.position()).0, peer);

@@ -18,27 +18,29 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The second round finds a session that has moved between two nodes during the first.
 const ROUNDS: usize = 2;
 
-/// For a leave: a member whose sessions may still need the log.
-pub async fn pending_log_reader(cluster: &Cluster) -> Option<String> {
-    let core = &cluster.shared.core;
-    if core.partition_log.is_empty() {
-        return None;
+impl Cluster {
+    /// For a leave: a member whose sessions may still need the log.
+    pub async fn pending_log_reader(&self) -> Option<String> {
+        let core = &self.shared.core;
+        if core.partition_log.is_empty() {
+            return None;
+        }
+        if core.partition_log.is_unread.load(Ordering::Relaxed)
+            && let Some((missing, _)) = core.missing_members().pop()
+        {
+            return Some(missing);
+        }
+        // Only the peers that are linked now get asked. Another link may return during that wait.
+        let unreachable = partitions::unreachable_reader(core);
+        slow_reader(core, LEAVE_TIMEOUT).await.or(unreachable).or_else(|| partitions::unreachable_reader(core))
     }
-    if core.partition_log.is_unread.load(Ordering::Relaxed)
-        && let Some((missing, _)) = core.missing_members().pop()
-    {
-        return Some(missing);
-    }
-    // Only the peers that are linked now get asked. Another link may return during that wait.
-    let unreachable = partitions::unreachable_reader(core);
-    slow_reader(core, LEAVE_TIMEOUT).await.or(unreachable).or_else(|| partitions::unreachable_reader(core))
-}
 
-/// For a stop. If a linked peer does not finish in time, [`super::saved_queues::save_queues`] includes the log.
-pub async fn await_log_readers(cluster: &Cluster) {
-    let core = &cluster.shared.core;
-    if !core.partition_log.is_empty() && slow_reader(core, STOP_TIMEOUT).await.is_some() {
-        core.partition_log.is_unread.store(true, Ordering::Relaxed);
+    /// For a stop. If a linked peer does not finish in time, [`super::saved_queues::save_queues`] includes the log.
+    pub async fn await_log_readers(&self) {
+        let core = &self.shared.core;
+        if !core.partition_log.is_empty() && slow_reader(core, STOP_TIMEOUT).await.is_some() {
+            core.partition_log.is_unread.store(true, Ordering::Relaxed);
+        }
     }
 }
 

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use brokerd_base::ClusterMode;
 use brokerd_base::alarms::Board;
-use brokerd_base::internal::ClusterMode;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Clock};
 use brokerd_base::router::{Forward, Index, Mailboxes};
@@ -160,7 +160,6 @@ impl Cluster {
         let claim_settings = ClaimSettings {
             node: core.parts.identity.node.clone(),
             claim_timeout: core.parts.settings.claim_timeout,
-            protocol: core.parts.settings.protocol,
             clock: core.parts.clock.clone(),
             counters: inputs.metrics.block(),
             max_wills_bytes: core.parts.settings.max_wills_bytes,
@@ -256,7 +255,7 @@ impl Cluster {
     /// Sends a request about the table of identities.
     ///
     /// # Errors
-    /// Like [`Self::ask`], and if the other node has an earlier version.
+    /// Like [`Self::ask`].
     pub async fn ask_identities(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
         self.request(node, Kind::Identities, question, deadline).await
     }
@@ -367,12 +366,12 @@ impl Cluster {
         }
         self.shared.tasks.lock().await.shutdown().await;
     }
-}
 
-/// Call this after a stop. The handlers refer to the cluster, which could otherwise never be freed.
-pub fn drop_handlers(cluster: &Cluster) {
-    let handlers = std::mem::take(&mut *cluster.shared.core.handlers.write());
-    drop(handlers);
+    /// Call this after a stop. The handlers refer to the cluster, which could otherwise never be freed.
+    pub fn drop_handlers(&self) {
+        let handlers = std::mem::take(&mut *self.shared.core.handlers.write());
+        drop(handlers);
+    }
 }
 
 impl Shared {
@@ -410,7 +409,7 @@ impl Shared {
             discovery,
             interval: core.parts.settings.gossip_interval,
             ring: core.parts.identity.watch_ring(),
-            protocol: core.parts.settings.protocol,
+            protocol: crate::versions::PROTOCOL,
             socket,
             version: core.parts.version.clone(),
             counters: self.metrics.block(),

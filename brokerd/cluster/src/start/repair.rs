@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use super::Cluster;
 use crate::members::core::Core;
@@ -96,7 +96,7 @@ impl Core {
         self.forget(peer);
         self.removals.lock().has_news = true;
         self.refuse_orphans(&peer.name);
-        self.parts.counters.count_many(Counter::PeerForgotten, 1);
+        self.parts.counters.add(Counter::PeerForgotten, 1);
         self.changed.notify_one();
         tracing::warn!(peer = %peer.name, "forgot a peer on request of an operator");
     }

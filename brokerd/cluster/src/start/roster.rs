@@ -10,84 +10,71 @@ use super::Cluster;
 use crate::members::generations::Generations;
 use crate::members::roster::{Members, Roster, UNKNOWN_ADDRESS};
 use crate::monitor::known_addresses::persist;
-use crate::peering::roster;
 
-/// Held during an adoption and during a leave. A node outside the cluster would publish the adopted wills and delayed
-/// messages only to its own clients.
-#[must_use]
-pub fn leave_lock(cluster: &Cluster) -> &tokio::sync::Mutex<()> {
-    &cluster.shared.core.leave_lock
-}
-
-#[must_use]
-pub fn has_left(cluster: &Cluster) -> bool {
-    cluster.shared.core.local.lock().has_left
-}
-
-#[must_use]
-pub fn is_draining(cluster: &Cluster) -> bool {
-    cluster.shared.core.local.lock().is_draining
-}
-
-/// The [`Cluster::successors`] whose version takes offline sessions that are in a shared store.
-pub async fn successors_for_shared_store(cluster: &Cluster) -> Vec<String> {
-    let mut able = Vec::new();
-    for name in cluster.successors() {
-        if let Some(peer) = cluster.shared.core.peer(&name)
-            && roster::is_supported_by(&peer).await
-        {
-            able.push(name);
-        }
+impl Cluster {
+    /// Held during an adoption and during a leave. A node outside the cluster would publish the adopted wills and delayed
+    /// messages only to its own clients.
+    #[must_use]
+    pub fn leave_lock(&self) -> &tokio::sync::Mutex<()> {
+        &self.shared.core.leave_lock
     }
-    able
-}
 
-/// Restores which members are gone. `store` gets every change, and may block. Call this right after
-/// [`Cluster::remember_members`].
-pub async fn remember_generations(cluster: &Cluster, stored: &[u8], store: impl Fn(&[u8]) + Send + Sync + 'static) {
-    let generations = Generations::decode(stored).unwrap_or_else(|error| {
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        self.shared.core.local.lock().has_left
+    }
+
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.shared.core.local.lock().is_draining
+    }
+
+
+    /// Restores which members are gone. `store` gets every change, and may block. Call this right after
+    /// [`Cluster::remember_members`].
+    pub async fn remember_generations(&self, stored: &[u8], store: impl Fn(&[u8]) + Send + Sync + 'static) {
+        let generations = Generations::decode(stored).unwrap_or_else(|error| {
         tracing::warn!(%error, "the stored list of departed members is damaged: this node learns it from its peers");
         Generations::default()
     });
-    let changes = cluster.shared.core.roster.lock().as_ref().map(|roster| roster.restore_generations(generations));
-    if let Some(changes) = changes {
-        let store = move |generations: &Generations| store(&generations.encode_to_vec());
-        cluster.shared.tasks.lock().await.spawn(brokerd_base::boxed(persist(changes, store)));
+        let changes = self.shared.core.roster.lock().as_ref().map(|roster| roster.restore_generations(generations));
+        if let Some(changes) = changes {
+            let store = move |generations: &Generations| store(&generations.encode_to_vec());
+            self.shared.tasks.lock().await.spawn(brokerd_base::boxed(persist(changes, store)));
+        }
     }
-}
 
-/// Lets this node serve although its seeds are silent. Call this right after the start.
-pub fn note_stored_data(cluster: &Cluster) {
-    cluster.shared.core.has_data.store(true, std::sync::atomic::Ordering::Relaxed);
-}
+    /// Lets this node serve although its seeds are silent. Call this right after the start.
+    pub fn note_stored_data(&self) {
+        self.shared.core.has_data.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
 
-/// Whether this node would route no message to another one.
-#[must_use]
-pub fn lacks_routes_of(cluster: &Cluster, node: &str) -> bool {
-    let core = &cluster.shared.core;
-    let lacks_routes =
-        |slot| !core.hot.up_peers().contains(slot) || core.hot.peers_with_unknown_routes().contains(slot);
-    node != core.parts.identity.node && core.peer(node).is_none_or(|peer| lacks_routes(peer.slot))
-}
+    /// Whether this node would route no message to another one.
+    #[must_use]
+    pub fn lacks_routes_of(&self, node: &str) -> bool {
+        let core = &self.shared.core;
+        let lacks_routes =
+            |slot| !core.hot.up_peers().contains(slot) || core.hot.peers_with_unknown_routes().contains(slot);
+        node != core.parts.identity.node && core.peer(node).is_none_or(|peer| lacks_routes(peer.slot))
+    }
 
-/// Counts a node as down, and uses the filters of its stored sessions as its routes until it sends its own.
-pub fn set_stored_routes(cluster: &Cluster, node: &str, filters: impl Iterator<Item = String>) {
-    let core = &cluster.shared.core;
-    cluster.shared.claims.clear_adopted(node);
-    core.add_unmet_member(node, UNKNOWN_ADDRESS, Instant::now());
-    core.changed.notify_one();
-    let Some(peer) = core.peer(node).filter(|peer| core.hot.peers_with_unknown_routes().contains(peer.slot)) else {
-        return;
-    };
-    let filters = filters.filter(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
-    let rows = filters.map(|filter| Row { filter, present: true, total: 1, ..Row::default() }).collect();
-    let snapshot = Rows { snapshot: true, first: true, last: true, rows, ..Rows::default() };
-    let mut remote = peer.remote.lock();
-    let _ = remote.apply(snapshot, &core.route_index_of(&peer)); // a whole snapshot of valid filters always fits
-    remote.invalidate();
-}
+    /// Counts a node as down, and uses the filters of its stored sessions as its routes until it sends its own.
+    pub fn set_stored_routes(&self, node: &str, filters: impl Iterator<Item = String>) {
+        let core = &self.shared.core;
+        self.shared.claims.clear_adopted(node);
+        core.add_unmet_member(node, UNKNOWN_ADDRESS, Instant::now());
+        core.changed.notify_one();
+        let Some(peer) = core.peer(node).filter(|peer| core.hot.peers_with_unknown_routes().contains(peer.slot)) else {
+            return;
+        };
+        let filters = filters.filter(|filter| mqtt::topic::valid_filter(filter) && !is_full_queue_filter(filter));
+        let rows = filters.map(|filter| Row { filter, present: true, total: 1, ..Row::default() }).collect();
+        let snapshot = Rows { snapshot: true, first: true, last: true, rows, ..Rows::default() };
+        let mut remote = peer.remote.lock();
+        let _ = remote.apply(snapshot, &core.route_index_of(&peer)); // a whole snapshot of valid filters always fits
+        remote.invalidate();
+    }
 
-impl Cluster {
     /// Declares that sessions outlive their nodes. Before it serves, this node waits for the `remembered` nodes,
     /// which may have had some. `store` gets every change, and may block. Call this right after the start.
     pub async fn remember_members(&self, remembered: Members, store: impl Fn(&Members) + Send + Sync + 'static) {

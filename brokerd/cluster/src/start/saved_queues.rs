@@ -53,7 +53,6 @@ struct PeerQueue {
 }
 
 /// The acknowledged messages that peers still lack.
-#[non_exhaustive]
 pub struct SavedQueues {
     pub bytes: Vec<u8>,
     pub count: usize,
@@ -87,7 +86,7 @@ impl RestoredQueues {
         if self.ends.is_empty() {
             if !self.saved.log.is_empty() {
                 let readers = log_readers::await_all_members(&self.core);
-                let _ = tokio::time::timeout(self.core.parts.settings.away_time, readers).await;
+                let _ = tokio::time::timeout(self.core.parts.settings.offline_time, readers).await;
             }
             self.core.partition_log.is_unread.store(false, Ordering::Relaxed);
             return None;
@@ -110,7 +109,6 @@ impl RestoredQueues {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it is damaged, or was written by a later version")]
-#[non_exhaustive]
 pub struct DamagedQueues;
 
 impl PeerQueue {
@@ -156,34 +154,36 @@ impl Queues {
     }
 }
 
-/// A peer that is down, and the number of acknowledged messages that this node keeps for it.
-#[must_use]
-pub fn down_peer_with_queue(cluster: &Cluster) -> Option<(String, u64)> {
-    let core = &cluster.shared.core;
-    let down = core.all_peers().into_iter().filter(|peer| core.hot.peers_expected_back().contains(peer.slot));
-    let mut depths =
-        down.map(|peer| (peer.name.to_string(), core.hot.with_queue(peer.slot, |queue| queue.depth().0).0));
-    depths.find(|(_, count)| *count > 0)
-}
+impl Cluster {
+    /// A peer that is down, and the number of acknowledged messages that this node keeps for it.
+    #[must_use]
+    pub fn down_peer_with_queue(&self) -> Option<(String, u64)> {
+        let core = &self.shared.core;
+        let down = core.all_peers().into_iter().filter(|peer| core.hot.peers_expected_back().contains(peer.slot));
+        let mut depths =
+            down.map(|peer| (peer.name.to_string(), core.hot.with_queue(peer.slot, |queue| queue.depth().0).0));
+        depths.find(|(_, count)| *count > 0)
+    }
 
-/// A peer that has yet to store acknowledged messages that waited for it on this node.
-#[must_use]
-pub fn peer_with_backlog(cluster: &Cluster) -> Option<String> {
-    let core = &cluster.shared.core;
-    let has_backlog = |peer: &Arc<Peer>| {
-        let is_cut_off = !core.is_replicated() && !peer.is_linked();
-        core.hot.with_queue(peer.slot, |queue| queue.has_backlog() || queue.has_kept()).0
-            || is_cut_off && core.messages_for(peer).iter().any(is_unrepeatable)
-    };
-    core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
-}
+    /// A peer that has yet to store acknowledged messages that waited for it on this node.
+    #[must_use]
+    pub fn peer_with_backlog(&self) -> Option<String> {
+        let core = &self.shared.core;
+        let has_backlog = |peer: &Arc<Peer>| {
+            let is_cut_off = !core.is_replicated() && !peer.is_linked();
+            core.hot.with_queue(peer.slot, |queue| queue.has_backlog() || queue.has_kept()).0
+                || is_cut_off && core.messages_for(peer).iter().any(is_unrepeatable)
+        };
+        core.all_peers().into_iter().find(has_backlog).map(|peer| peer.name.to_string())
+    }
 
-/// Completes when the peers that are up have the messages that were queued while they were down.
-pub async fn await_backlogs(cluster: &Cluster) {
-    let core = &cluster.shared.core;
-    let _ = tokio::time::timeout(RELINK_TIMEOUT, await_links(core)).await; // the stop reports what is left
-    while core.hot.up_peers().iter().any(|slot| core.hot.with_queue(slot, |queue| queue.has_backlog()).0) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    /// Completes when the peers that are up have the messages that were queued while they were down.
+    pub async fn await_backlogs(&self) {
+        let core = &self.shared.core;
+        let _ = tokio::time::timeout(RELINK_TIMEOUT, await_links(core)).await; // the stop reports what is left
+        while core.hot.up_peers().iter().any(|slot| core.hot.with_queue(slot, |queue| queue.has_backlog()).0) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -203,46 +203,48 @@ async fn await_links(core: &Core) {
     }
 }
 
-/// Call this before the workers stop. [`save_queues`] then also has the jobs for a peer that goes down meanwhile.
-pub fn keep_jobs_in_queues(cluster: &Cluster) {
-    let core = &cluster.shared.core;
-    if partitions::has_only_own_store(core) && core.sessions_survive.load(Ordering::Relaxed) {
-        for peer in core.all_peers() {
-            core.hot.with_queue(peer.slot, |queue| queue.keeps_jobs = true);
+impl Cluster {
+    /// Call this before the workers stop. [`save_queues`] then also has the jobs for a peer that goes down meanwhile.
+    pub fn keep_jobs_in_queues(&self) {
+        let core = &self.shared.core;
+        if partitions::has_only_own_store(core) && core.sessions_survive.load(Ordering::Relaxed) {
+            for peer in core.all_peers() {
+                core.hot.with_queue(peer.slot, |queue| queue.keeps_jobs = true);
+            }
         }
     }
-}
 
-/// Call this after the workers and the links have stopped. `None` if no peer lacks an acknowledged message.
-#[must_use]
-pub fn save_queues(cluster: &Cluster) -> Option<SavedQueues> {
-    let core = &cluster.shared.core;
-    // With replicas, publishers wait until a peer has their messages.
-    if core.is_replicated() {
-        return None;
-    }
-    let clock = core.parts.time.read();
-    let is_acknowledged =
-        |one: &&Outbound| is_unrepeatable(one) && (core.parts.mode.has_database() || ends_with_process(one));
-    let mut queues = Vec::new();
-    for peer in core.all_peers() {
-        if core.parts.mode.has_database() && !may_keep_sessions(core, &peer) {
-            continue;
+    /// Call this after the workers and the links have stopped. `None` if no peer lacks an acknowledged message.
+    #[must_use]
+    pub fn save_queues(&self) -> Option<SavedQueues> {
+        let core = &self.shared.core;
+        // With replicas, publishers wait until a peer has their messages.
+        if core.is_replicated() {
+            return None;
         }
-        let (queued, _) = core
-            .hot
-            .with_queue(peer.slot, |queue| queue.unacknowledged().filter(is_acknowledged).cloned().collect::<Vec<_>>());
-        queues.extend(PeerQueue::new(core, &peer.name, &queued, clock.now));
+        let clock = core.parts.time.read();
+        let is_acknowledged =
+            |one: &&Outbound| is_unrepeatable(one) && (core.parts.mode.has_database() || ends_with_process(one));
+        let mut queues = Vec::new();
+        for peer in core.all_peers() {
+            if core.parts.mode.has_database() && !may_keep_sessions(core, &peer) {
+                continue;
+            }
+            let (queued, _) = core.hot.with_queue(peer.slot, |queue| {
+                queue.unacknowledged().filter(is_acknowledged).cloned().collect::<Vec<_>>()
+            });
+            queues.extend(PeerQueue::new(core, &peer.name, &queued, clock.now));
+        }
+        // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
+        let may_have_readers = !core.parts.mode.has_database()
+            || core.partition_log.is_unread.load(Ordering::Relaxed)
+            || !partitions::unreachable_peers(core, 0).is_empty();
+        let entries =
+            if may_have_readers && partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
+        let saved = Queues { saved_at: clock.wall, queues, log: partition::encode_entries(core, &entries) };
+        let count = saved.count();
+        (count > 0).then(|| SavedQueues { bytes: saved.to_bytes(), count })
     }
-    // With a shared store, the log also runs while the sessions of a stopped peer are adopted.
-    let may_have_readers = !core.parts.mode.has_database()
-        || core.partition_log.is_unread.load(Ordering::Relaxed)
-        || !partitions::unreachable_peers(core, 0).is_empty();
-    let entries =
-        if may_have_readers && partitions::is_log_needed(core) { newest_log_entries(core) } else { Vec::new() };
-    let saved = Queues { saved_at: clock.wall, queues, log: partition::encode_entries(core, &entries) };
-    let count = saved.count();
-    (count > 0).then(|| SavedQueues { bytes: saved.to_bytes(), count })
 }
 
 /// A restored log has no limit of its own, so it would grow with each restart.
@@ -250,7 +252,7 @@ fn newest_log_entries(core: &Core) -> Vec<LogEntry> {
     let mut entries = core.partition_log.entries();
     let mut bytes: usize = entries.iter().map(|entry| entry.message.heap_size()).sum();
     let mut dropped = 0;
-    while bytes > core.parts.settings.away_queue.saturating_mul(2) {
+    while bytes > core.parts.settings.offline_queue.saturating_mul(2) {
         bytes -= entries[dropped].message.heap_size();
         dropped += 1;
     }
@@ -260,34 +262,36 @@ fn newest_log_entries(core: &Core) -> Vec<LogEntry> {
     entries.split_off(dropped)
 }
 
-/// Reads the bytes of [`save_queues`], and puts their messages into the partition log. Sessions may have left their nodes
-/// meanwhile, and find them there. Call this right after the start, before a peer can read the log.
-///
-/// # Errors
-/// Nothing is logged then.
-pub fn load_queues(cluster: &Cluster, bytes: Vec<u8>) -> Result<LoadedQueues, DamagedQueues> {
-    let core = cluster.shared.core.clone();
-    let mut saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
-    let clock = core.parts.time.read();
-    let elapsed = clock.wall.saturating_sub(saved.saved_at);
-    let decode = |messages: &[peer::Message]| {
-        let decoded = messages.iter().map(|message| to_outbound(message.clone(), elapsed, clock.now));
-        decoded.collect::<Option<Vec<_>>>().ok_or(DamagedQueues)
-    };
-    let messages = saved.queues.iter().map(|queue| decode(&queue.messages)).collect::<Result<Vec<_>, _>>()?;
-    let log = decode(&saved.log)?;
-    if !core.parts.mode.has_replicas() {
-        let merged = merge(messages.iter().chain([&log]));
-        let entries = partition::spare_positions(&core).zip(merged).map(|(position, one)| {
-            LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))
-        });
-        core.partition_log.restore(entries, Instant::now());
-        saved.log = partition::encode_entries(&core, &core.partition_log.entries());
-        for message in &mut saved.log {
-            message.expires_in = message.expires_in.map(|left| left.saturating_add(elapsed)); // counts from `saved_at`
+impl Cluster {
+    /// Reads the bytes of [`save_queues`], and puts their messages into the partition log. Sessions may have left their nodes
+    /// meanwhile, and find them there. Call this right after the start, before a peer can read the log.
+    ///
+    /// # Errors
+    /// Nothing is logged then.
+    pub fn load_queues(&self, bytes: Vec<u8>) -> Result<LoadedQueues, DamagedQueues> {
+        let core = self.shared.core.clone();
+        let mut saved = Queues::from_bytes(&bytes.into()).ok_or(DamagedQueues)?;
+        let clock = core.parts.time.read();
+        let elapsed = clock.wall.saturating_sub(saved.saved_at);
+        let decode = |messages: &[peer::Message]| {
+            let decoded = messages.iter().map(|message| to_outbound(message.clone(), elapsed, clock.now));
+            decoded.collect::<Option<Vec<_>>>().ok_or(DamagedQueues)
+        };
+        let messages = saved.queues.iter().map(|queue| decode(&queue.messages)).collect::<Result<Vec<_>, _>>()?;
+        let log = decode(&saved.log)?;
+        if !core.parts.mode.has_replicas() {
+            let merged = merge(messages.iter().chain([&log]));
+            let entries = partition::spare_positions(&core).zip(merged).map(|(position, one)| {
+                LogEntry::new(position, one.message.clone(), one.share.as_ref().map_or(0, |share| share.key))
+            });
+            core.partition_log.restore(entries, Instant::now());
+            saved.log = partition::encode_entries(&core, &core.partition_log.entries());
+            for message in &mut saved.log {
+                message.expires_in = message.expires_in.map(|left| left.saturating_add(elapsed)); // counts from `saved_at`
+            }
         }
+        Ok(LoadedQueues { core, saved, messages })
     }
-    Ok(LoadedQueues { core, saved, messages })
 }
 
 /// The messages for a partition log, each once. Earlier processes come first, and the messages of each worker keep their

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::TicketKind;
 use brokerd_base::registry::{is_delayed, is_from_outbox, is_sent_once};
-use brokerd_base::router::Outbound;
+use brokerd_base::router::{Outbound, TicketKind};
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 
@@ -14,9 +13,11 @@ use crate::members::peer::Peer;
 use crate::members::sealed::is_needed_for_replay;
 use crate::peering::last_wills;
 
-/// Call this before the workers stop. It disconnects the clients only if all nodes of a shared store are stopping.
-pub async fn exchange_last_wills(cluster: &Cluster, disconnect_clients: impl Future<Output = ()>) {
-    last_wills::exchange(&cluster.shared.core, disconnect_clients).await;
+impl Cluster {
+    /// Call this before the workers stop. It disconnects the clients only if all nodes of a shared store are stopping.
+    pub async fn exchange_last_wills(&self, disconnect_clients: impl Future<Output = ()>) {
+        last_wills::exchange(&self.shared.core, disconnect_clients).await;
+    }
 }
 
 /// Whether neither a publisher nor a row would repeat a message.
@@ -32,23 +33,25 @@ pub(super) fn may_keep_sessions(core: &Core, peer: &Peer) -> bool {
     core.is_partitioned_from(peer) || core.hot.peers_with_unknown_routes().contains(peer.slot)
 }
 
-/// With replicas: each message with the name and the generation of its receiver.
-#[must_use]
-pub fn undelivered_to_members(cluster: &Cluster) -> Vec<(Arc<str>, u64, Outbound)> {
-    let core = &cluster.shared.core;
-    let mut messages = Vec::new();
-    for peer in core.all_peers().into_iter().chain(core.retired_peers()).filter(|_| core.is_replicated()) {
-        let generation = peer.status.lock().generation;
-        let queued = core.messages_for(&peer).into_iter().filter(ends_with_process);
-        messages.extend(queued.map(|outbound| (peer.name.clone(), generation, outbound)));
+impl Cluster {
+    /// With replicas: each message with the name and the generation of its receiver.
+    #[must_use]
+    pub fn undelivered_to_members(&self) -> Vec<(Arc<str>, u64, Outbound)> {
+        let core = &self.shared.core;
+        let mut messages = Vec::new();
+        for peer in core.all_peers().into_iter().chain(core.retired_peers()).filter(|_| core.is_replicated()) {
+            let generation = peer.status.lock().generation;
+            let queued = core.messages_for(&peer).into_iter().filter(ends_with_process);
+            messages.extend(queued.map(|outbound| (peer.name.clone(), generation, outbound)));
+        }
+        messages
     }
-    messages
-}
 
-/// With a shared store: the messages for sessions whose next owner is unknown.
-#[must_use]
-pub fn undelivered_to_orphans(cluster: &Cluster) -> Vec<SharedMessage> {
-    for_orphans(&cluster.shared.core)
+    /// With a shared store: the messages for sessions whose next owner is unknown.
+    #[must_use]
+    pub fn undelivered_to_orphans(&self) -> Vec<SharedMessage> {
+        for_orphans(&self.shared.core)
+    }
 }
 
 pub(crate) fn for_orphans(core: &Core) -> Vec<SharedMessage> {

@@ -28,7 +28,7 @@ async fn cluster(size: usize) -> Vec<Node> {
 fn flood(from: &Node, to: &Node, sequence: u64, is_guess: bool) -> bool {
     let mut message = Message::new("t", &[], b"payload");
     (message.id.sequence, message.qos) = (sequence, Qos::AtLeastOnce);
-    let (slot, ticket) = (from.slot(to), Some(Ticket { worker: 0, token: sequence }));
+    let (slot, ticket) = (from.slot(to), Some(Ticket::new(0, sequence)));
     let share = Some(Arc::new(Share { flooded: PeerSet::default().with(slot), is_guess, ..Share::default() }));
     from.core.forward(slot, &mut vec![Outbound { message: Arc::new(message), ticket, share, retained_at: 0 }]);
     from.core.hot.with_queue(slot, |queue: &mut Queue| queue.is_all_sent()).0

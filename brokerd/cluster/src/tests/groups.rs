@@ -35,7 +35,7 @@ impl Node {
         let mut message = Message::new("t", &[], b"payload");
         message.id = MessageId { origin: 1, worker: 0, sequence };
         message.qos = Qos::AtLeastOnce;
-        let ticket = Some(Ticket { worker: 0, token: sequence });
+        let ticket = Some(Ticket::new(0, sequence));
         let outbound = Outbound { message: Arc::new(message), ticket, share: share.map(Arc::new), retained_at: 0 };
         self.core.forward(self.slot(to), &mut vec![outbound]);
     }
@@ -91,20 +91,11 @@ async fn peer_serves_only_the_named_groups() {
     assert_eq!(got, [1, 2, 2, 3], "plain; plain and member; member; a group that the topic does not match");
 }
 
-#[tokio::test]
-async fn one_flooded_node_serves_a_group() {
-    for take_ids in [[true, true], [true, false], [false, true]] {
-        flood_two_members(take_ids).await;
-    }
-}
 
-/// Older nodes get names instead of ids.
-async fn flood_two_members(take_ids: [bool; 2]) {
+#[tokio::test]
+async fn two_flooded_members_get_each_message_once() {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);
     connect(&[&a, &b, &c]).await;
-    for (node, is_so) in [&b, &c].into_iter().zip(take_ids) {
-        a.core.hot.flood.set_supports_node_ids(a.slot(node), is_so);
-    }
     b.join_group(GROUP, 1);
     c.join_group(GROUP, 1);
     let knows = |one: &Node, other: &Node| one.core.parts.index.holders(GROUP).1.contains(one.slot(other));

@@ -70,7 +70,7 @@ async fn start_as(generation: u64, node: &str, cluster: &str, secret: &str, seed
         mailboxes: Arc::new(MockMailboxes::default()),
         metrics: Metrics::default(),
         max_packet_size: 1 << 20,
-        version: "test".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
     };
     let cluster = Cluster::start(inputs).await.unwrap();
     cluster.claims().serve(Arc::new(NoSessions));

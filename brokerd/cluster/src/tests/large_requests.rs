@@ -6,6 +6,7 @@ use std::time::Duration;
 use brokerd_base::registry::Boxed;
 use bytes::Bytes;
 
+use crate::links::long_bodies::MAX_LONG_BODY;
 use super::super::{AskError, RequestHandler};
 use super::node::{Node, connect};
 use crate::links::frames::MAX_BODY;
@@ -41,7 +42,7 @@ async fn long_request_and_answer_travel_in_parts() {
 }
 
 #[tokio::test]
-async fn body_too_long_for_an_earlier_version_is_refused_and_link_survives() {
+async fn too_long_request_is_refused_and_link_survives() {
     let (a, b) = (Node::start("a").await, Node::start("b").await);
     connect(&[&a, &b]).await;
     b.core.handlers.write().admin = Some(Arc::new(PaddingHandler(1)));
@@ -51,11 +52,8 @@ async fn body_too_long_for_an_earlier_version_is_refused_and_link_survives() {
             peer.pending_requests.request("b", Kind::Admin, vec![0; length].into(), Duration::from_secs(20)).await;
         answer.map(|answer| answer.len())
     };
-    peer.pending_requests.set_takes_long_bodies(false);
-    b.peer(&a).pending_requests.set_takes_long_bodies(false);
-    assert_eq!(ask(MAX_BODY - 1).await, Ok(MAX_BODY), "the longest of both");
-    assert_eq!(ask(MAX_BODY).await, Err(AskError::Silent("b".to_owned())), "the answer is too long");
-    assert_eq!(ask(MAX_BODY + 1).await, Err(AskError::TooLong("b".to_owned())));
+    assert_eq!(ask(MAX_BODY - 1).await, Ok(MAX_BODY), "the longest answer in one frame");
+    assert_eq!(ask(MAX_LONG_BODY + 1).await, Err(AskError::TooLong("b".to_owned())));
     assert_eq!(ask(0).await, Ok(1));
     assert_eq!((a.count("cluster.link.lost"), b.count("cluster.link.lost")), (0, 0));
 }

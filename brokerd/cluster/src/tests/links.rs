@@ -30,7 +30,7 @@ fn rows(after: u64) -> proto::peer::Rows {
 }
 
 fn ticket(token: u64) -> Ticket {
-    Ticket { worker: 0, token }
+    Ticket::new(0, token)
 }
 
 #[tokio::test]
@@ -392,7 +392,7 @@ async fn routes_of_down_peer_expire_after_grace() {
         settings.down_after = Duration::from_millis(100);
         settings.route_grace = Duration::from_millis(300);
         // The kill looks like a partition if it resets the link, or if no connection is refused in time.
-        settings.away_time = settings.route_grace;
+        settings.offline_time = settings.route_grace;
     };
     let a = Node::start_with("a", NodeOptions { settings, ..NodeOptions::default() }).await;
     let b = Node::start("b").await;

@@ -22,7 +22,7 @@ async fn forwarded_message_is_acked_after_delivery() {
     b.until("both workers have them", || b.mock.delivered.lock().len() == 6).await;
     // Wait for a lease on the control link, on which an acknowledgement would arrive.
     let version = a.subscribe("y", 1);
-    if !a.core.when_live(version, Ticket { worker: 0, token: 99 }) {
+    if !a.core.when_live(version, Ticket::new(0, 99)) {
         a.until("a round trip", || a.settled().contains(&(99, Outcome::Done))).await;
     }
     a.mock.settled.lock().clear();
@@ -82,7 +82,7 @@ async fn peer_that_keeps_its_sessions_in_a_shared_store_keeps_its_routes() {
         let mut message = mqtt::Message::new("x", &[], b"");
         message.qos = Qos::AtLeastOnce;
         let message = Arc::new(message);
-        let outbound = Outbound { message, ticket: Some(Ticket { worker: 0, token }), share: None, retained_at: 0 };
+        let outbound = Outbound { message, ticket: Some(Ticket::new(0, token)), share: None, retained_at: 0 };
         a.core.forward(peer.slot, &mut vec![outbound]);
         a.until("it is refused", || a.settled().contains(&(token, Outcome::Full))).await;
     }
@@ -146,7 +146,7 @@ async fn full_mailboxes_block_only_messages() {
     a.forward(&b, "x", 1..3_000);
     b.forward(&a, "x", 1..3_000);
     let version = a.subscribe("y", 1);
-    if !a.core.when_live(version, Ticket { worker: 0, token: 9_999 }) {
+    if !a.core.when_live(version, Ticket::new(0, 9_999)) {
         a.until("the row is live at b", || a.settled() == [(9_999, Outcome::Done)]).await;
     }
     assert!(b.core.parts.index.holders("y").1.contains(b.slot(&a)));
@@ -193,8 +193,7 @@ async fn down_peer_releases_its_tickets() {
     assert_eq!(a.count("messages.dropped.peer_down"), 5);
     let mut late = mqtt::Message::new("x", &[], b"");
     late.qos = Qos::AtLeastOnce;
-    let outbound =
-        Outbound { message: Arc::new(late), ticket: Some(Ticket { worker: 0, token: 6 }), share: None, retained_at: 0 };
+    let outbound = Outbound { message: Arc::new(late), ticket: Some(Ticket::new(0, 6)), share: None, retained_at: 0 };
     a.core.forward(slot, &mut vec![outbound]);
     assert_eq!(a.settled().last(), Some(&(6, Outcome::Done)), "what comes later waits for nobody");
 }

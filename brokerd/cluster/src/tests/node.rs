@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use brokerd_base::internal::ClusterMode;
+use brokerd_base::ClusterMode;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Clock};
 use brokerd_base::retain::{Limits, Retained};
@@ -175,7 +175,6 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
         discovery: config::Discovery::Static,
         secret: Some(config::Secret::new(secret.to_owned())),
         accept_secrets: Vec::new(),
-        protocol: versions::NEWEST,
         subscribe_timeout: Duration::from_secs(5),
         claim_timeout: Duration::from_millis(500),
         join_timeout: Duration::from_secs(60),
@@ -188,8 +187,8 @@ pub(super) fn settings(cluster: &str, secret: &str) -> config::Cluster {
         max_clock_skew: Duration::from_secs(60),
         peer_queue: 1 << 20,
         link_delay: Duration::from_millis(2),
-        away_queue: 1 << 20,
-        away_time: Duration::from_secs(3600),
+        offline_queue: 1 << 20,
+        offline_time: Duration::from_secs(3600),
         max_wills_bytes: 1 << 20,
     }
 }
@@ -265,7 +264,7 @@ impl Node {
             generation: own.generation,
             address: self.address,
             state: own.state,
-            protocol: self.core.parts.settings.protocol,
+            protocol: versions::PROTOCOL,
             secrets: self.core.parts.identity.ring().to_string(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             head: RouteHead { generation: own.generation, version: head.version, hash: head.hash },
@@ -299,12 +298,7 @@ impl Node {
             let mut message = Message::new(topic, &[], b"payload");
             message.id = MessageId { origin: 1, worker: 0, sequence };
             message.qos = Qos::AtLeastOnce;
-            Outbound {
-                message: Arc::new(message),
-                ticket: Some(Ticket { worker: 0, token: sequence }),
-                share: None,
-                retained_at: 0,
-            }
+            Outbound { message: Arc::new(message), ticket: Some(Ticket::new(0, sequence)), share: None, retained_at: 0 }
         };
         self.core.forward(self.slot(to), &mut sequences.map(outbound).collect());
     }

@@ -20,7 +20,7 @@ fn write(node: &Node, topic: &str, payload: &str, token: u64) -> Stamp {
     let (message, clock): (_, &Clock) = (Arc::new(message), &node.core.parts.clock);
     let (stamp, _) = node.core.replica.store.set_at(message.clone(), |floor| clock.above(floor)).unwrap();
     for peer in node.core.up().iter() {
-        let ticket = Some(Ticket { worker: 0, token });
+        let ticket = Some(Ticket::new(0, token));
         let outbound = Outbound { message: message.clone(), ticket, share: None, retained_at: stamp.hlc };
         node.core.forward(peer, &mut vec![outbound]);
     }

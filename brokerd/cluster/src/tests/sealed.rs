@@ -2,9 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use brokerd_base::internal::full_store_filter;
 use brokerd_base::registry::{Epoch, will_id};
-use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet, full_queue_filter};
+use brokerd_base::router::{Forward, Outbound, Outcome, PeerSet, full_queue_filter, full_store_filter};
 use mqtt::{Message, MessageId, Qos};
 
 use super::node::{Node, NodeOptions, connect};

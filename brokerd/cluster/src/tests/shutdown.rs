@@ -43,7 +43,7 @@ async fn stopping_peer_is_down_at_once() {
     a.until("its links are closed", || peer.status.lock().unlinked_since.is_some()).await;
     assert_eq!(peer.status.lock().error, "it was stopped", "as `cluster status` says");
     let version = a.subscribe("y", 1);
-    assert!(a.core.when_live(version, Ticket { worker: 0, token: 9 }), "a SUBACK does not wait for it either");
+    assert!(a.core.when_live(version, Ticket::new(0, 9)), "a SUBACK does not wait for it either");
     assert!(a.settled().iter().all(|(_, outcome)| *outcome == Outcome::Done));
 }
 
@@ -60,7 +60,7 @@ async fn killed_peer_delays_no_suback() {
         let (now, never) = (Instant::now(), Instant::now() + Duration::from_secs(600));
         a.core.barrier.lock().record_grant(peer.slot, 0, Duration::ZERO, never);
         a.core.on_link_down(&peer, String::new(), true, Duration::ZERO, now);
-        assert_eq!(a.core.when_live(a.subscribe("x", 1), Ticket { worker: 0, token: 9 }), has_hung_up);
+        assert_eq!(a.core.when_live(a.subscribe("x", 1), Ticket::new(0, 9)), has_hung_up);
     }
 }
 

@@ -43,7 +43,7 @@ async fn run_route_churn(seed: u64) {
         if dice.below(4) > 0 {
             continue; // no ticket waits for this subscription
         }
-        let ticket = Ticket { worker: 0, token: step };
+        let ticket = Ticket::new(0, step);
         let is_settled = || node.settled().iter().any(|(token, _)| *token == step);
         if !node.core.when_live(version, ticket) {
             node.until("its ticket is settled", is_settled).await;

@@ -55,7 +55,6 @@ fn canonical(value: &str) -> String {
 
 impl Running {
     /// The local values that should be equal on all nodes, without secrets. Nodes with the same text do not differ.
-    #[doc(hidden)]
     #[must_use]
     pub fn shared_values(&self) -> String {
         let settings = self.settings().into_iter().filter(|it| should_be_equal(&it.key));

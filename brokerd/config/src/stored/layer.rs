@@ -76,7 +76,7 @@ impl Layer {
     pub fn tenant_limits(&self, unit: &str, value: &Json) -> Result<TenantLimits, Vec<Problem>> {
         let entries = entries_of(unit, value).map_err(|problem| vec![problem])?;
         let mut r = Reader::new(entries, Vec::new());
-        let limits = tenants::read_limits(&mut r, unit, self.effective.extensions().tenants.default_limits);
+        let limits = tenants::read_limits(&mut r, unit, self.effective.config().tenants.default_limits);
         r.refuse_unknown(&[], sections::unsupported_key_hint);
         crate::into_result(limits, r)
     }
@@ -90,12 +90,12 @@ pub fn failure(problems: &[Problem]) -> Skipped {
 /// `None` if the local configuration lets this unit apply.
 #[must_use]
 pub fn why_skipped(local: &Running, unit: &str) -> Option<Skipped> {
-    let ignore = &local.extensions().stored.ignore;
+    let ignore = &local.config().stored.ignore;
     if ignore.iter().any(|pattern| pattern == "*" || is_within(unit, pattern)) {
         return Some(Skipped::Ignored);
     }
     // `tenants.limits.a.b.max_connections` does not belong to the tenant `a`.
-    if matches!(Unit::parse(unit), Ok(Unit::Tenant(name)) if !local.extensions().tenants.limits.contains_key(name)) {
+    if matches!(Unit::parse(unit), Ok(Unit::Tenant(name)) if !local.config().tenants.limits.contains_key(name)) {
         return None;
     }
     let from_unit = local.entries.range(unit.to_owned()..).take_while(|(key, _)| key.starts_with(unit));
@@ -124,13 +124,13 @@ pub fn with_units(local: &Running, units: &BTreeMap<String, Json>) -> Result<Run
     let is_storable = |key: &String| SECTIONS.iter().any(|section| is_within(key, section)) && !is_destination(key);
     let storable = entries.iter().filter(|(key, _)| is_storable(key)).map(|(key, entry)| (key.clone(), entry.clone()));
     let mut r = Reader::new(storable.collect(), Vec::new());
-    let mut next = Running { config: local.config.clone(), extensions: local.extensions.clone(), entries };
-    read_storable(&mut r, &mut next);
+    let mut next = Running { config: local.config.clone(), entries };
+    read_storable(&mut r, &mut next.config);
     next.config.warnings.extend(r.take_warnings().into_iter().filter(|warning| warning.source == STORED));
     crate::into_result(next, r)
 }
 
-fn read_storable(r: &mut Reader, Running { config, extensions, .. }: &mut Running) {
+fn read_storable(r: &mut Reader, config: &mut crate::Config) {
     r.section("mqtt");
     config.mqtt = sections::read_mqtt(r);
     crate::rules::check_session_expiry(r, config);
@@ -142,11 +142,11 @@ fn read_storable(r: &mut Reader, Running { config, extensions, .. }: &mut Runnin
     crate::sizes::check(r, config);
     // Only the limits can be stored. The other values depend on keys that this reader lacks.
     let with_limits = tenants::read(r, false);
-    extensions.tenants.default_limits = with_limits.default_limits;
-    extensions.tenants.limits = with_limits.limits;
-    extensions.histories = history::read(r);
+    config.tenants.default_limits = with_limits.default_limits;
+    config.tenants.limits = with_limits.limits;
+    config.histories = history::read(r);
     r.section("sparkplug");
-    extensions.sparkplug_aware = r.boolean("sparkplug.aware", false);
+    config.sparkplug = sections::read_sparkplug(r);
     r.refuse_unknown(&[], sections::unsupported_key_hint);
 }
 
@@ -216,7 +216,7 @@ fn with_destination(local: &Running, unit: &str, mut entries: Entries) -> Result
     };
     let name = named.text().unwrap_or_default();
     let section = format!("stored.destinations.{}", excerpt(name));
-    let Some(allowed) = local.extensions().stored.destinations.get(name) else {
+    let Some(allowed) = local.config().stored.destinations.get(name) else {
         let why = format!("this node has no [{section}]: add it to the file, and run `brokerctl conf reload`");
         return Err(problem(&key("destination"), why));
     };

@@ -9,6 +9,10 @@ pub(crate) mod secrets;
 #[cfg(test)]
 mod tests;
 pub(crate) mod units;
+pub use differences::differing_keys;
+pub use layer::{Layer, Skipped, failure, settings_of, why_skipped, with_units};
+pub use secrets::{hide_templates, shown, with_old_secrets};
+pub use units::{DELETION_PREFIX, TENANT_PREFIX, Unit, is_within, split_key};
 
 use std::collections::BTreeMap;
 
@@ -64,16 +68,14 @@ fn read_destination(r: &mut Reader, name: &str) -> Vec<Address> {
 
 impl super::Running {
     /// Whether `stored.writers` lets the administrator with this name change the stored configuration.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_writer(&self, name: &str) -> bool {
-        self.extensions().stored.writers.iter().any(|writer| writer == name || writer == "*")
+        self.config().stored.writers.iter().any(|writer| writer == name || writer == "*")
     }
 
     /// The names in `[stored.destinations]`.
-    #[doc(hidden)]
     #[must_use]
     pub fn destinations(&self) -> Vec<String> {
-        self.extensions().stored.destinations.keys().cloned().collect()
+        self.config().stored.destinations.keys().cloned().collect()
     }
 }

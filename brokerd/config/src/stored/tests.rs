@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use crate::internal::*;
+use super::*;
 use crate::{Running, Sources};
 
 fn local(set: &[&str]) -> Arc<Running> {
@@ -52,7 +52,7 @@ fn units_leave_the_rest_of_the_configuration_alone() {
         ["mqtt.max_session_expiry=60", "bridges.a.address=mqtt://a.test", "bridges.a.topic=a", "history.h.topic=h"];
     let layer = resolve(&set, &[("mqtt.max_inflight", json!(100))]);
     assert_eq!(layer.effective.config(), layer.local.config());
-    assert_eq!(layer.effective.extensions(), layer.local.extensions());
+    assert_eq!(layer.effective.config().tenants, layer.local.config().tenants);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn only_the_excess_fails_after_a_merge() {
     let names: Vec<String> = (0..17).rev().map(|number| format!("history.h{number:02}")).collect();
     let units: Vec<_> = names.iter().map(|name| (name.as_str(), json!({ "topic": ["a"] }))).collect();
     let layer = resolve(&[], &units);
-    assert_eq!(layer.effective.extensions().histories.len(), 16);
+    assert_eq!(layer.effective.config().histories.len(), 16);
     assert_eq!(layer.skipped.keys().collect::<Vec<_>>(), ["history.h00"]);
 }
 

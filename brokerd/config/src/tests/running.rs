@@ -7,7 +7,7 @@ const SECRET: &str = "cluster.secret = '0123456789abcdef-one'";
 
 fn running(text: &str) -> Running {
     let sources = with_file(text);
-    Running::new(&sources, load_ok(&sources))
+    Running::load(&sources).unwrap()
 }
 
 fn plan(from: &Running, text: &str) -> Plan {

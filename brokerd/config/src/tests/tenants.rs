@@ -1,4 +1,4 @@
-//! The keys of [`crate::Extensions`].
+//! Tenants, mountpoints and client attributes.
 
 use super::*;
 use crate::Running;
@@ -49,7 +49,7 @@ fn settings_that_admit_nobody_are_refused() {
 #[test]
 fn own_limits_default_to_the_common_ones() {
     let running = running("[tenants]\nmessages_rate = 5\nlimits.acme.max_connections = 7").unwrap();
-    let limits = ["acme", "bolt"].map(|name| running.extensions().tenants.limits_of(name));
+    let limits = ["acme", "bolt"].map(|name| running.config().tenants.limits_of(name));
     assert_eq!(limits.map(|it| (it.max_connections, it.messages_rate)), [(7, 5), (0, 5)]);
 }
 
@@ -57,7 +57,7 @@ fn own_limits_default_to_the_common_ones() {
 fn retained_topics_belong_to_tenants() {
     let text =
         [ORG, &listener("one", "acme", "old/"), &listener("any", "${client_attrs.org}", "t/${client_attrs.org}/")];
-    let roots = running(&text.concat()).unwrap().extensions().tenant_roots();
+    let roots = running(&text.concat()).unwrap().config().listeners.tenant_roots();
     assert_eq!(
         ["old/x", "t/bolt/x", "t/bolt", "x"].map(|it| roots.tenant_of(it)),
         [Some("acme"), Some("bolt"), None, None]

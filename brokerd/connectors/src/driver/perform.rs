@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bridge::{Action, Envelope, Failure, Outgoing, QueueRequest, Search, Terms};
 use brokerd_config::{self as config, Bridge};
-use brokerd_engine::internal::{read_ahead, remove_read_ahead};
 use brokerd_engine::worker::{DEAD_LETTERS, Published, Workers};
 use mqtt::codec::client::{PINGREQ, SubscribeOut};
 use mqtt::packet::AckKind;
@@ -114,12 +113,12 @@ impl Driver<'_> {
         self.jobs.spawn(brokerd_base::boxed(async move {
             match request {
                 QueueRequest::Read(search) => {
-                    let read = read_ahead(&workers, &session, search.after, move |message| search.wants(message)).await;
+                    let read = workers.read_ahead(&session, search.after, move |message| search.wants(message)).await;
                     let envelopes = read.messages.iter().filter_map(|(seq, it)| Some((*seq, envelope_of(it)?)));
                     Completion::ReadAhead(envelopes.collect(), read.last)
                 }
                 QueueRequest::Remove(messages) => {
-                    remove_read_ahead(&workers, &session, messages).await;
+                    workers.remove_read_ahead(&session, messages).await;
                     Completion::RemovedAhead
                 }
             }

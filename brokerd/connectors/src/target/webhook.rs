@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bridge::{Failure, Kind};
 use brokerd_config::{Bridge, BridgeAddress};
-use mqtt::internal::tenant_of;
+use mqtt::publisher::tenant_of;
 use rules::Format;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -63,11 +63,12 @@ fn config(name: &str, most: usize) -> config::Listener {
         max_packet_size: None,
         allow_anonymous: true,
         sources: Arc::default(),
-        tenant: Arc::default(),
+        scope: config::ListenerScope::default(),
         proxy_protocol: false,
         proxy_protocol_from: Vec::new(),
         tls: None,
         path: None,
         origins: Vec::new(),
+        http_proxies: None,
     }
 }

@@ -36,7 +36,6 @@ pub(crate) use self::rate::SharedBucket;
 pub use self::rate::{ClientBuckets, Pause, RateLimiter};
 pub use self::reload::{NewListeners, Rebound};
 pub use self::service::Service;
-pub use crate::compat::in_listener::*;
 use crate::transport::{Origins, StdSocket, Transport};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +110,6 @@ impl Listener {
     }
 
     /// The public keys of the CAs whose clients it accepts now.
-    #[doc(hidden)]
     #[must_use]
     pub fn client_ca_keys(&self) -> BTreeSet<Vec<u8>> {
         let authorities = self.tls_files().map(|files| files.authorities).unwrap_or_default();
@@ -381,7 +379,6 @@ impl Listeners {
 
     /// Whether a listener has lost one of the CAs that it had for a chain, and the chain leads to no remaining one. Unlike
     /// [`Self::revoke`], this also finds CAs that were removed before the node started.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_removed_ca(&self, id: &str, chain: &[Vec<u8>], trusted_cas: &[Vec<u8>]) -> bool {
         let lacks_ca = |listener: &Arc<Listener>| {

@@ -119,6 +119,7 @@ mod tests {
                 crl: None,
                 require_client_certificate: true,
                 max_handshakes: 1,
+                common_name: <_>::default(),
             };
             let mut server = (*certificate::load(Kind::Tls, &tls, &Tickets::default(), None).unwrap().config).clone();
             server.time_provider = Arc::new(PastClock); // it accepts certificates that have expired by today

@@ -207,6 +207,7 @@ mod tests {
             crl: None,
             require_client_certificate: true,
             max_handshakes: 1,
+            common_name: <_>::default(),
         };
         (*certificate::load(Kind::Tls, &tls, &Tickets::default(), None).unwrap().config).clone()
     }

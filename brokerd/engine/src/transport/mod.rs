@@ -2,7 +2,6 @@
 //! used by one thread at a time, and can move between threads. Knows neither MQTT nor access rules.
 
 pub(crate) mod epoll;
-#[doc(hidden)]
 pub mod fuzz;
 mod layers;
 pub mod proxy;
@@ -33,7 +32,6 @@ pub(crate) use self::tls::explain_webpki;
 pub(crate) use self::upgrade::Refusal;
 pub use self::upgrade::{Origins, RefusedUpgrade};
 use self::web_socket::WebSocket;
-pub use crate::compat::in_transport::*;
 
 /// A connection of the current thread. A plain connection consists of the socket only.
 pub struct Transport(Kind);

@@ -15,23 +15,30 @@ pub(crate) mod transfer;
 mod turn;
 mod workers;
 
-pub use crate::compat::in_worker::*;
-pub use manage::bridges::{BridgeQueue, Lookahead};
+pub use manage::bridges::{BridgeQueue, Lookahead, ReadAhead};
 pub use manage::by_client_id::IndexedRow;
+pub use manage::client_details::ClientDetails;
+pub use manage::client_queue::{Purged, QueueError, QueueListing, QueuePage, QueuedMessage};
 pub use manage::explain::{AccessRequest, Explanation};
-#[doc(hidden)]
 pub use manage::history::{HistoryError, HistoryHandle, HistoryLocation, HistoryMessage};
 pub use manage::import::ImportPause;
+pub use manage::late_refusals::RefusedIds;
 pub use manage::publish::Published;
 pub use manage::redirect_clients::RedirectCursor;
 pub use manage::retained::DeletedPage;
+pub use manage::superseded::{Successor, SupersededSession};
+pub use manage::tenant_data::{Sweep, TenantFindings, TenantSweep};
+pub use manage::tenants::{ConnectionQuestion, ConnectionUsage, session_owner};
 pub use manage::view;
+pub use parts::connection_log::ConnectionEvent;
 pub use parts::delayed::delayed_topic;
 pub use parts::intake::EchoCheck;
+pub use parts::retained_outputs::is_rule_output;
 pub use parts::tenants::tenant::TenantUsage;
+pub use sessions::drops::Drops;
+pub use sessions::end_cause::EndCause;
 pub use sessions::history::RefusedRequest;
 pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS, RETAINED_LIMIT_FOR_BRIDGES};
-#[doc(hidden)]
 pub use shard::history::HistoryStatus;
 pub use shard::operate::Redirect;
 pub use shard::restore::{Restored, RestoredSession};

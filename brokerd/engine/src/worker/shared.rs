@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use brokerd_access::auth::Access;
-use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
-use brokerd_base::internal::ClusterMode;
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Clock, ClusterRegistry, Epoch};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::{NodeClock, Reading};
 use brokerd_base::trace::Traces;
+use brokerd_base::{BackgroundThread, ClusterMode};
 use mqtt::Time;
 use store::Store;
 use tokio_util::sync::CancellationToken;
@@ -62,7 +61,7 @@ pub(crate) struct Shared {
     pub(crate) offline: Arc<NodeOfflineCount>,
     /// See [`crate::worker::parts::outbox::uncommitted`].
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
-    /// See [`crate::internal::has_saved_jobs`].
+    /// See [`super::Workers::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) late_refusals: Arc<LateRefusals>,
     pub(crate) queued_wills: Arc<QueuedWills>,

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::internal::{TicketKind, may_use_reserve};
 use brokerd_base::registry::Service;
 use brokerd_base::router;
-use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
+use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket, TicketKind};
 use mqtt::{MessageId, Time};
 use platform::hash::HashMap;
 use smallvec::SmallVec;
@@ -151,7 +150,7 @@ impl ConfirmWaiter {
             | Self::LastEvent { is_refusable: false, .. }
             | Self::Redispatched(None)
             | Self::Event => TicketKind::Accepted,
-            Self::Redispatched(Some(done)) if may_use_reserve(done) => TicketKind::Backlog,
+            Self::Redispatched(Some(done)) if done.may_use_reserve() => TicketKind::Backlog,
             Self::Routed { is_mqtt3: true, .. } => TicketKind::Mqtt3,
             Self::Outbox { ticket, .. } => TicketKind::of(*ticket),
             _ => TicketKind::Refusable,
@@ -175,9 +174,9 @@ impl Turn {
     #[inline]
     pub(crate) fn add_waiter(&mut self, waiting: ConfirmWaiter, count: u32) -> Ticket {
         self.last_token += 1;
-        let token = waiting.ticket_kind().token(self.last_token);
-        self.waits.insert(token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
-        Ticket { worker: self.worker, token }
+        let ticket = Ticket { worker: self.worker, token: self.last_token, kind: waiting.ticket_kind() };
+        self.waits.insert(ticket.token, PendingConfirmations { waiting, remaining: count, worst: Outcome::Done });
+        ticket
     }
 
     pub(crate) fn expect_more_confirmations(&mut self, ticket: Ticket, count: u32) {

@@ -6,7 +6,6 @@ use rustls::{AlertDescription as Alert, CertificateError, Error};
 
 /// The keys or flags that configure a connection.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Keys {
     ca: &'static str,
     has_certificate: bool,

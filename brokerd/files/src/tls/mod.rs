@@ -32,7 +32,6 @@ pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
 
 /// A special value for the CA path that selects [`unverified_client`]. The store's released settings type has no other
 /// field that could express this.
-#[doc(hidden)]
 pub const ANY_CERTIFICATE: &str = "(any certificate)";
 
 /// Like [`client`], but accepts any server, as PostgreSQL's `sslmode=require` does.

@@ -238,14 +238,11 @@ fn concurrent_forced_views_have_one_winner() {
 #[test]
 fn failed_node_rejoins_after_import_and_clear() {
     let (view, mut all) = cluster(&["a", "b", "c"]);
-    all.iter_mut().for_each(|status| status.can_seal = true);
     let failed = fail(&mut all, "c");
     let importing = decide(&view, &all).unwrap();
     restart(&mut all, failed);
     let admits = |view: &View, all: &[Status]| decide(view, all).is_some_and(|next| next.member("c").is_some());
     assert!(!admits(&importing, &all) && admits(&settled_view(&importing), &all));
-    all[1].can_seal = false;
-    assert!(!admits(&importing, &all), "its store is needed if the import fails");
     all[2].is_clearing = true;
     assert!(!admits(&settled_view(&importing), &all));
 }

@@ -25,7 +25,7 @@ impl Handoff {
         let (leader, id) = (quorum.leader(&next)?, group.id);
         // A restarted sole voter cannot detect a stale directory. Its log must not meet a later log of the same group.
         let group = if quorum.is_restarted_sole_voter(leader) { Group::new(&next) } else { group };
-        let call = Call::Submit(Box::new(ViewDecision { view: next, group: Some(group) }), quorum.nodes());
+        let call = Call::Submit(Box::new(ViewDecision { view: next, group }), quorum.nodes());
         let request =
             wire::encode_json(wire::RAFT, &Request { group: id, directory: leader.directory, call, view: self.view() });
         let answer = match leader.name == self.name() {
@@ -53,7 +53,7 @@ impl Instance {
         }
         let ids: BTreeSet<u64> = nodes.keys().copied().collect();
         let has_voters = self.raft.metrics().borrow().membership_config.get_joint_config().iter().eq([&ids]);
-        if !has_voters && next.group.as_ref()?.id == group {
+        if !has_voters && next.group.id == group {
             // A new voter catches up with one request, so it need not be a learner first.
             let change =
                 ChangeMembers::Batch(vec![ChangeMembers::AddNodes(nodes), ChangeMembers::ReplaceAllVoters(ids)]);

@@ -39,24 +39,27 @@ impl Group {
     }
 }
 
-/// A view, and the group that chooses the next one. Nodes without Raft read it as a plain view.
+/// A view, and the group that chooses the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ViewDecision {
     #[serde(flatten)]
     pub(super) view: View,
-    /// `None` until the cluster has switched from Paxos.
-    pub(super) group: Option<Group>,
+    pub(super) group: Group,
 }
 
 impl ViewDecision {
     /// The first view of a cluster, or a forced one.
-    pub(super) fn first(view: View, uses_raft: bool) -> Self {
-        Self { group: uses_raft.then(|| Group::new(&view)), view }
+    pub(super) fn first(view: View) -> Self {
+        Self { group: Group::new(&view), view }
+    }
+
+    /// For a stored view without a group. All nodes that have this view found the same group.
+    pub(super) fn adopt(view: View) -> Self {
+        Self { group: Group { id: view.cluster.wrapping_add(view.number), ..Group::new(&view) }, view }
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        let fits = |group: &Group| !group.founders.is_empty() && group.first_view <= self.view.number;
-        self.view.is_valid() && self.group.as_ref().is_none_or(fits)
+        self.view.is_valid() && !self.group.founders.is_empty() && self.group.first_view <= self.view.number
     }
 }
 

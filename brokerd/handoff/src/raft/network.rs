@@ -28,7 +28,7 @@ pub(super) struct Request {
     /// The directory of the receiver. A node with the same name and another directory must not answer.
     pub(super) directory: u64,
     pub(super) call: Call,
-    /// The sender's view, because two lines of views can have the same group. Earlier versions send none.
+    /// The sender's view, because two lines of views can have the same group.
     pub(super) view: Option<View>,
 }
 
@@ -80,7 +80,7 @@ impl Call {
                     has_voters(meta.last_membership.membership()) && chosen.iter().all(ViewDecision::is_valid);
                 vote.committed && is_from(vote, meta.last_log_id) && is_whole
             }
-            Self::Submit(next, _) => next.is_valid() && next.group.is_some(),
+            Self::Submit(next, _) => next.is_valid(),
         }
     }
 }

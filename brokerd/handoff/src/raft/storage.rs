@@ -335,7 +335,7 @@ mod tests {
     fn only_the_first_successor_of_a_view_is_chosen() {
         let mut stored = PersistentState::new(Group { id: 1, first_view: 4, founders: vec![(1, "a".into())] });
         for (index, number) in (1..).zip([6, 5, 5, 4]) {
-            let decision = ViewDecision::first(View { number, round: index, ..View::default() }, false);
+            let decision = ViewDecision::first(View { number, round: index, ..View::default() });
             let log_id = LogId::new(LeaderIdOf::<Types> { term: 1, node_id: 1 }, index);
             stored.apply(openraft::Entry { log_id, payload: EntryPayload::Normal(decision) });
         }

@@ -48,8 +48,7 @@ fn encoding(call: &Call) -> Result<Encoding, ApiError> {
 }
 
 fn page_request(call: &Call) -> Result<QueryQueuePage, ApiError> {
-    let mut page = QueryQueuePage::default();
-    page.client_id = call.path_arg().to_owned();
+    let mut page = QueryQueuePage { client_id: call.path_arg().to_owned(), ..QueryQueuePage::default() };
     page.after = match call.param("position")? {
         None | Some("none") => 0,
         Some(END) => u64::MAX,

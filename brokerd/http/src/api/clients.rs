@@ -123,7 +123,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 /// The error for a client that no node has reported.
 pub(super) async fn client_not_found(node: &Node, client_id: &str) -> ApiError {
-    if brokerd_engine::internal::may_lack_sessions(&node.workers).await {
+    if node.workers.may_lack_sessions().await {
         let why = format!("the session of `{}` may be in a store that no node has loaded", excerpt(client_id));
         return ApiError::unavailable("SERVICE_UNAVAILABLE", format!("{why}: try again, and see the alarms"));
     }

@@ -106,12 +106,16 @@ async fn page(
     after: &str,
     with_versions: bool,
 ) -> Result<QueryUnits, ApiError> {
-    let mut asked = QueryUnitPage::default();
-    (asked.section, asked.after, asked.with_versions) = (section.to_owned(), after.to_owned(), with_versions);
+    let asked = QueryUnitPage {
+        section: section.to_owned(),
+        after: after.to_owned(),
+        with_versions,
+        ..QueryUnitPage::default()
+    };
     match ask(node, call, Question::Units(asked)).await? {
         Reply::Units(mut units) => {
             if !is_administrator(call) {
-                brokerd_config::internal::hide_templates(&mut units);
+                brokerd_config::stored::hide_templates(&mut units);
             }
             Ok(units)
         }
@@ -136,11 +140,13 @@ pub(super) fn conditional(call: &Call, mut edit: QueryEdit) -> Result<QueryEdit,
 
 /// Makes the edits, with the parameters of the request.
 pub(super) async fn change(node: &Node, call: &Call, edits: Vec<QueryEdit>) -> Result<QueryConfigChanged, ApiError> {
-    let mut change = QueryConfigChange::default();
-    change.edits = edits;
-    change.is_dry_run = call.flag("dry_run")?.unwrap_or_default();
-    change.allows_hidden = call.flag("hidden")?.unwrap_or_default();
-    change.is_confirmed = call.flag("confirm")?.unwrap_or_default();
+    let change = QueryConfigChange {
+        edits,
+        is_dry_run: call.flag("dry_run")?.unwrap_or_default(),
+        allows_hidden: call.flag("hidden")?.unwrap_or_default(),
+        is_confirmed: call.flag("confirm")?.unwrap_or_default(),
+        ..QueryConfigChange::default()
+    };
     accepted(ask(node, call, Question::ConfigChange(change)).await?)
 }
 

@@ -30,7 +30,7 @@ struct ValueGroup<'a> {
 fn rows(nodes: &[(String, Vec<Setting>)]) -> Vec<Row<'_>> {
     let mut by_key: BTreeMap<&str, BTreeMap<&str, &Setting>> = BTreeMap::new();
     for (node, settings) in nodes {
-        for setting in settings.iter().filter(|it| proto::renamed::KEYS.iter().all(|(old, _)| *old != it.key)) {
+        for setting in settings {
             by_key.entry(&setting.key).or_default().insert(node, setting);
         }
     }

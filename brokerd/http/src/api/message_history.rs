@@ -68,19 +68,23 @@ pub(super) async fn search(node: &Node, call: &Call) -> Result<Answer, ApiError>
 
 fn parse_search(call: &Call) -> Result<QueryHistorySearch, ApiError> {
     let text = |name| call.param(name).map(Option::unwrap_or_default);
-    let mut search = QueryHistorySearch::default();
-    search.filter = call.param("topic")?.unwrap_or("#").to_owned();
-    (search.since, search.until) = (restore_plus(text("since")?), restore_plus(text("until")?));
-    (search.history, search.cursor) = (text("history")?.to_owned(), text("cursor")?.to_owned());
-    search.client_id = Some(text("clientid")?.to_owned()).filter(|id| !id.is_empty());
-    search.newest_first = match text("order")? {
-        "" | "newest" => true,
-        "oldest" => false,
-        other => {
-            return Err(ApiError::bad_param(format!("`order` must be newest or oldest, not `{}`", excerpt(other))));
-        }
+    let search = QueryHistorySearch {
+        filter: call.param("topic")?.unwrap_or("#").to_owned(),
+        since: restore_plus(text("since")?),
+        until: restore_plus(text("until")?),
+        history: text("history")?.to_owned(),
+        cursor: text("cursor")?.to_owned(),
+        client_id: Some(text("clientid")?.to_owned()).filter(|id| !id.is_empty()),
+        newest_first: match text("order")? {
+            "" | "newest" => true,
+            "oldest" => false,
+            other => {
+                return Err(ApiError::bad_param(format!("`order` must be newest or oldest, not `{}`", excerpt(other))));
+            }
+        },
+        limit: call.parse_param("limit", LIMIT_HINT)?.unwrap_or(100),
+        ..QueryHistorySearch::default()
     };
-    search.limit = call.parse_param("limit", LIMIT_HINT)?.unwrap_or(100);
     if !(1..=1000).contains(&search.limit) {
         return Err(ApiError::bad_param(format!("`limit` must be {LIMIT_HINT}, not `{}`", search.limit)));
     }

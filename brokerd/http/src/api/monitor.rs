@@ -80,7 +80,6 @@ async fn fetch_history(node: &Node, seconds: u64) -> ClusterHistory {
 /// The history of an unreachable node, as other nodes have recorded it. `None` without data for this time.
 fn merge_from_peers(node: String, said: Vec<(String, Reply)>, step: u64) -> Option<NodeHistory> {
     let mut series: BTreeMap<String, Series> = BTreeMap::new();
-    // Earlier versions answer with their own history instead.
     let is_it = |said: &Reply| matches!(said, Reply::History(past) if past.of == node);
     let of_node = said.into_iter().filter(|(_, said)| is_it(said));
     let lines = of_node.filter_map(|(_, said)| parse_history(node.clone(), said, step));

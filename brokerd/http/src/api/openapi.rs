@@ -47,7 +47,9 @@ mod tests {
             }
         }
         let routes = BTreeSet::from_iter(ROUTES.iter().map(|route| {
-            let roles = Role::ALL.into_iter().filter(|role| route.need != Need::Nothing && role.may(route.need));
+            let roles = Role::ALL
+                .into_iter()
+                .filter(|role| route.operation.need() != Need::Nothing && role.may(route.operation.need()));
             let (takes, roles) = (BTreeSet::from_iter(route.takes), Vec::from_iter(roles.map(Role::name)));
             format!("{} {} {takes:?} {roles:?}", route.method, route.path)
         }));

@@ -1,6 +1,6 @@
 //! Adds, changes and deletes tenants. The limits have the names that GET gives them.
 
-use brokerd_config::internal::TENANT_PREFIX;
+use brokerd_config::stored::TENANT_PREFIX;
 use hyper::StatusCode;
 use proto::admin::query_edit::Action;
 use proto::admin::query_reply::Answer as Reply;

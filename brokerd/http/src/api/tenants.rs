@@ -47,8 +47,7 @@ pub(super) async fn list(node: &Node, call: &Call) -> Result<Answer, ApiError> {
 
 /// The page has one row.
 pub(super) async fn find(node: &Node, name: &str) -> Result<QueryTenants, ApiError> {
-    let mut question = QueryTenantPage::default();
-    question.name = name.to_owned();
+    let question = QueryTenantPage { name: name.to_owned(), ..QueryTenantPage::default() };
     let page = Some(fetch(node, &question).await?).filter(|page| !page.rows.is_empty());
     page.ok_or_else(|| ApiError::not_found("NOT_FOUND", format!("there is no tenant `{}`", excerpt(name))))
 }

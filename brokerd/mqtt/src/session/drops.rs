@@ -7,7 +7,6 @@ use crate::message::SharedMessage;
 
 /// Why a session has dropped a message. [`super::Tally`] has a count for each reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DropReason {
     /// The queue was full.
     QueueFull,
@@ -37,7 +36,6 @@ impl DropReason {
 
 /// A message that the client will not get.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Dropped {
     /// Why it was dropped.
     pub reason: DropReason,

@@ -23,7 +23,6 @@ const RECENT_MESSAGES: usize = 8192;
 
 /// A message of a history.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Recorded {
     /// The sequence number, which increases with each message.
     pub seq: u64,
@@ -37,7 +36,6 @@ pub struct Recorded {
 #[derive(Debug)]
 pub struct HistoryQueue<'a>(&'a mut Session);
 
-#[doc(hidden)]
 impl Session {
     /// Whether [`Self::make_history`] was called.
     #[must_use]
@@ -83,7 +81,6 @@ impl HistoryQueue<'_> {
     }
 
     /// Whether the history is large enough for this message alone.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_hold(&self, delivery: &Delivery) -> bool {
         delivery.message.heap_size() as u64 <= self.0.outbound.max_history_bytes()

@@ -11,7 +11,6 @@ use super::queue::{Priorities, Queue};
 use super::queue_bound::record_removal;
 use super::{CopyId, Delivery, MessageMeta, Outputs};
 use crate::MessageId;
-use crate::internal::mark_unrepeatable;
 
 impl Outbound {
     pub(super) fn restore(last_seq: u64, messages: impl IntoIterator<Item = MessageMeta>) -> Self {
@@ -91,7 +90,7 @@ impl Outbound {
             place.seq = self.last_seq;
             if let Some(mut delivery) = place.body.clone() {
                 // A full store would delete the old entry, and refuse the new one.
-                mark_unrepeatable(Arc::make_mut(&mut delivery.message));
+                Arc::make_mut(&mut delivery.message).mark_unrepeatable();
                 out.changes.push(super::Change::Queued { seq: place.seq, delivery, id: None });
             }
         }
@@ -215,7 +214,7 @@ mod tests {
         let (mut outbound, mut out) = (queued(&[(1, 7, 2), (2, 7, 1)]), Outputs::default());
         outbound.dedup_and_sort(0, &[], &Priorities::default(), &mut out);
         let is_kept = |change: &super::super::Change| match change {
-            super::super::Change::Queued { delivery, .. } => Some(crate::internal::is_unrepeatable(&delivery.message)),
+            super::super::Change::Queued { delivery, .. } => Some(delivery.message.is_unrepeatable()),
             _ => None,
         };
         assert_eq!(out.changes.iter().filter_map(is_kept).collect::<Vec<_>>(), [true, true]);

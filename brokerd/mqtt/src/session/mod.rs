@@ -6,12 +6,12 @@ mod authentication;
 mod capabilities;
 mod connection;
 mod drops;
+mod edits;
 mod entry;
 mod filter_batch;
 mod history;
 mod inbound;
-#[doc(hidden)]
-pub mod internal;
+mod inbound_ids;
 mod journal;
 mod lazy;
 mod loading;
@@ -38,15 +38,14 @@ mod tests;
 
 use std::sync::Arc;
 
-use crate::codec;
-use crate::{Message, PacketId, ReasonCode, Time, Version};
+use crate::{Message, PacketId, ReasonCode, Time, Version, codec};
 
 pub use authentication::{Authentication, Verdict};
 pub use capabilities::Capabilities;
 pub use connection::Connection;
 pub use drops::{DropReason, Dropped};
+pub use edits::Listed;
 pub use filter_batch::FilterBatch;
-#[doc(hidden)]
 pub use history::{HistoryQueue, Recorded};
 pub use journal::Change;
 pub use migration::Moving;
@@ -56,15 +55,12 @@ pub use outputs::{Closing, Event, LargePayload, Outputs, Tally};
 pub use persistence::{MessageMeta, SessionSnapshot, Stage};
 pub use queue::Priorities;
 pub use queue_bound::{QueueLimits, WhenFull};
-#[doc(hidden)]
 pub use reclaim::Reclaim;
 pub use subscriptions::{Ended, Granted, Requested};
 pub use timeouts::Due;
-#[doc(hidden)]
 pub use unsent::{WriteBuffer, WritePosition};
 pub use will::Will;
 
-pub use crate::compat::in_session::*;
 use inbound::Inbound;
 use outbound::Outbound;
 use subscriptions::Subscriptions;

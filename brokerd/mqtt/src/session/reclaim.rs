@@ -11,9 +11,7 @@ use crate::Message;
 use crate::message::SharedMessage;
 
 /// What happens to one message in [`Session::reclaim_where`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reclaim {
     /// The message leaves the session.
     Take,
@@ -48,7 +46,6 @@ impl Session {
     }
 
     /// Like [`Self::reclaim`], but asks `decide` about each message, in sending order.
-    #[doc(hidden)]
     #[must_use]
     pub fn reclaim_where(
         &mut self,
@@ -73,7 +70,6 @@ impl Session {
     }
 
     /// The serials of the shared subscriptions whose messages [`Self::reclaim`] can take. Only loaded bodies count.
-    #[doc(hidden)]
     #[must_use]
     pub fn reclaimable_serials(&self) -> BTreeSet<u32> {
         let in_flight = self.outbound.in_flight.iter().filter(|one| one.may_move()).map(|one| &one.entry);
@@ -82,7 +78,6 @@ impl Session {
     }
 
     /// See [`Self::flow`].
-    #[doc(hidden)]
     #[must_use]
     pub fn is_flowing(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.has_backpressure)

@@ -64,7 +64,6 @@ impl Session {
     }
 
     /// Lets a session without a connection last at least until `at`.
-    #[doc(hidden)]
     pub fn postpone_expiry(&mut self, at: Time) {
         if let Some(expires_at) = self.expires_at().filter(|expires_at| *expires_at < at) {
             self.detached_at = self.detached_at.after_millis(at.since(expires_at));

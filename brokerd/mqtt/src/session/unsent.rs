@@ -14,7 +14,6 @@ const PUBACK: u8 = 0x40;
 const PUBREC: u8 = 0x50;
 
 /// The contents of a write buffer, as in [`super::Outputs`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBuffer<'a> {
     wire: &'a [u8],
@@ -87,7 +86,6 @@ impl<'a> WriteBuffer<'a> {
 }
 
 /// How far a socket has taken the packets of a [`WriteBuffer`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WritePosition {
     /// The start of the first packet of which the socket has no byte.
@@ -112,7 +110,6 @@ impl WritePosition {
 
 impl Session {
     /// Records that the packets from this position on will never be complete.
-    #[doc(hidden)]
     pub fn discard_output(&mut self, buffer: WriteBuffer<'_>, from: WritePosition) {
         for id in buffer.first_attempts(from) {
             if let Some(one) = self.in_flight_qos2(id) {
@@ -122,14 +119,12 @@ impl Session {
     }
 
     /// The packet identifiers of the messages that [`Self::discard_output`] has found, until they are sent.
-    #[doc(hidden)]
     #[must_use]
     pub fn unsent_ids(&self) -> Vec<PacketId> {
         self.outbound.in_flight.iter().filter(|one| one.is_unsent).map(|one| one.id).collect()
     }
 
     /// Restores [`Self::unsent_ids`].
-    #[doc(hidden)]
     pub fn restore_unsent(&mut self, ids: &[PacketId]) {
         for id in ids {
             if let Some(one) = self.in_flight_qos2(*id) {

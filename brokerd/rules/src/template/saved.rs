@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use counters::internal::Counter;
+use counters::Counter;
 
 use super::{Key, Scope, Template, escape};
 use crate::budget::Budget;

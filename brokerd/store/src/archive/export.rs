@@ -81,8 +81,6 @@ struct Export<'a> {
 /// The requested part of an archive.
 #[derive(Clone, Debug)]
 pub struct PartRequest {
-    /// The format: 1 or [`VERSION`](super::VERSION).
-    pub version: u8,
     pub head: Head,
     /// The watermark of an earlier export. The part then contains only later arrivals, and is empty if there are none.
     /// An empty watermark requests everything.
@@ -147,7 +145,7 @@ pub async fn export_replica(
     let mut place = ExportPosition::Delayed(None);
     if cursor.is_empty() {
         let head = Head { part: 1, parts: 1, node: node.into() };
-        write_header(&PartRequest { version: super::VERSION, head, since: Vec::new() }, &mut export.out);
+        write_header(&PartRequest { head, since: Vec::new() }, &mut export.out);
     } else {
         (place, export.contents) = decode_cursor(cursor).ok_or(ArchiveError::Cursor)?;
     }
@@ -156,7 +154,7 @@ pub async fn export_replica(
 
 pub(super) fn write_header(wanted: &PartRequest, out: &mut Vec<u8>) {
     out.extend_from_slice(MAGIC);
-    out.push(wanted.version);
+    out.push(super::VERSION);
     Frame::Head(wanted.head.clone()).encode(out);
 }
 

@@ -10,8 +10,6 @@ mod client_data;
 mod export;
 mod frame;
 mod identities;
-#[doc(hidden)]
-pub mod internal;
 mod moving_jobs;
 mod read;
 mod skipped;
@@ -21,13 +19,12 @@ mod tests;
 
 pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
-#[doc(hidden)]
 pub use client_data::{ClientData, client_data};
-pub use export::{ExportChunk, PartRequest, export};
+pub use export::{ExportChunk, PartRequest, export, export_delayed, export_replica};
 pub use identities::{Identity, export_identities, identities};
+pub use moving_jobs::{export_jobs, outbox_rows};
 pub use skipped::{SkippedPart, SkippedSessions};
 
-pub use crate::compat::in_archive::*;
 use crate::error::StoreError;
 use crate::format::DecodeError;
 

@@ -14,7 +14,6 @@ const MAX_RECORDS: usize = 1000;
 const MAX_BYTES: usize = 1 << 20;
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum SkippedPart {
     Session(Box<SessionRecord>),
     /// Messages of the preceding session, except those that its client has received.

@@ -122,8 +122,8 @@ async fn filled_store() -> Store {
     store
 }
 
-fn part_request(version: u8, part: u16, parts: u16) -> PartRequest {
-    PartRequest { version, head: Head { part, parts, node: "n1".into() }, since: Vec::new() }
+fn part_request(part: u16, parts: u16) -> PartRequest {
+    PartRequest { head: Head { part, parts, node: "n1".into() }, since: Vec::new() }
 }
 
 /// Returns the part, its watermark, and whether all nodes must be asked again.
@@ -140,7 +140,9 @@ async fn export_part(store: &Store, wanted: &PartRequest) -> (Vec<u8>, Vec<u8>, 
 }
 
 async fn archive(store: &Store, part: u16, parts: u16) -> Vec<u8> {
-    export_part(store, &part_request(1, part, parts)).await.0
+    let mut bytes = export_part(store, &part_request(part, parts)).await.0;
+    bytes["BRKDARC".len()] = 1; // this version differs only in its number of parts
+    bytes
 }
 
 struct File(tempfile::TempDir);
@@ -257,7 +259,7 @@ async fn failed_import_is_rolled_back() {
 #[tokio::test]
 async fn invalid_cursor_is_refused() {
     let store = store();
-    let wanted = part_request(2, 1, 0);
+    let wanted = part_request(1, 0);
     for junk in [&b"\xff"[..], b"\0\0\0\0\x09", b"\0\0\0\0", b"\0\0\0\0\x01\x09"] {
         assert!(matches!(export(&store, &wanted, junk).await, Err(ArchiveError::Cursor)), "{junk:?}");
     }
@@ -267,23 +269,23 @@ async fn invalid_cursor_is_refused() {
 async fn session_moving_during_export_is_found() {
     let (one, two) = (store(), store());
     add_session(&two, "moves", 5, true).await;
-    let (first, mark, _) = export_part(&one, &part_request(2, 1, 0)).await;
+    let (first, mark, _) = export_part(&one, &part_request(1, 0)).await;
 
     // While the session moves, its old node has it.
     let sid = add_session(&one, "moves", 6, true).await;
     let incoming = one.coming(sid);
-    assert_eq!(export_part(&one, &part_request(2, 2, 0)).await.0.len(), first.len());
+    assert_eq!(export_part(&one, &part_request(2, 0)).await.0.len(), first.len());
     drop(incoming);
-    let (second, ..) = export_part(&store(), &part_request(2, 2, 0)).await; // the store of `two`, still without the session
+    let (second, ..) = export_part(&store(), &part_request(2, 0)).await; // the store of `two`, still without the session
 
-    let again = |part, mark: &[u8]| PartRequest { since: mark.to_vec(), ..part_request(2, part, 0) };
+    let again = |part, mark: &[u8]| PartRequest { since: mark.to_vec(), ..part_request(part, 0) };
     let (third, next, is_unsettled) = export_part(&one, &again(3, &mark)).await;
     assert!(!is_unsettled && !third.is_empty());
     let (nothing, same, is_unsettled) = export_part(&one, &again(4, &next)).await;
     assert!(!is_unsettled && nothing.is_empty() && next == same);
 
     let row = ("iann".into(), b"row".to_vec());
-    let last = export_identities(&part_request(2, 4, 4), None, vec![row], true);
+    let last = export_identities(&part_request(4, 4), None, vec![row], true);
     let file = File::with(&[first.clone(), second, third, last].concat());
     let checked = check(&file.path()).unwrap();
     assert_eq!((checked.contents.sessions, checked.contents.identities), (1, 1));

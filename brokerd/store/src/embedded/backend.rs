@@ -77,10 +77,6 @@ impl<E: Engine> Backend for Embedded<E> {
         self.engine.outgoing()
     }
 
-    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        self.refill_rows(rows, is_last)
-    }
-
     async fn queued_ids(&self, sids: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
         self.scan_queued_ids(&sids)
     }

@@ -13,7 +13,6 @@ use super::disk::DiskSettings;
 use super::disk::size::DirectorySize;
 use super::disk::space::DiskSpace;
 use super::drive::DiskEngine;
-use super::engine::Engine;
 use super::index::MemIndex;
 use super::replica::{Outgoing, ReplicatingEngine};
 use super::write_back::WriteBack;
@@ -157,10 +156,6 @@ impl Backend for ReopeningDisk {
         self.write(Embedded::maintain_some)
     }
 
-    async fn refill(&self, rows: &[u8], is_last: bool) -> Result<(), StoreError> {
-        self.write(|store| store.refill_rows(rows, is_last))
-    }
-
     async fn queued_ids(&self, sids: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
         self.read(|store| store.scan_queued_ids(&sids))
     }
@@ -171,10 +166,6 @@ impl Backend for ReopeningDisk {
 
     fn is_full(&self) -> bool {
         !self.space.is_available() // also while the engine is closed for lack of space
-    }
-
-    fn empty_log(&self) -> Result<(), StoreError> {
-        self.read(|store| store.engine.engine.empty_log())
     }
 
     fn is_nearly_full(&self) -> bool {

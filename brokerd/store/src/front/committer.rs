@@ -153,11 +153,6 @@ impl Committer {
                     let result = self.call_backend(|| self.backend.fence(&node)).await;
                     self.reply(result, answer);
                 }
-                Work::Refill { rows, is_last, answer } => {
-                    #[expect(deprecated)]
-                    let result = self.call_backend(|| self.backend.refill(&rows, is_last)).await;
-                    let _ = answer.send(result); // the caller may have gone
-                }
                 Work::Expire(now, limit, answer) => {
                     let result = self.call_backend(|| self.backend.expire(now, limit)).await;
                     self.reply(result, answer);

@@ -234,12 +234,6 @@ impl Store {
         self.is_out_of_room() || self.queue.is_quarter_full() && self.queue.state() != State::Ok
     }
 
-    /// See [`Backend::empty_log`].
-    #[doc(hidden)]
-    pub fn empty_log(&self) -> Result<(), StoreError> {
-        self.backend.empty_log()
-    }
-
     /// Whether the store has no space for additions. Cheap enough for every message.
     #[inline]
     #[must_use]
@@ -324,15 +318,6 @@ impl Store {
     /// The store failed.
     pub async fn expire(&self, now: UnixMillis, limit: usize) -> Result<Expired, StoreError> {
         self.request(|answer| Work::Expire(now, limit, answer)).await
-    }
-
-    /// Restores the rows of a replica into an empty store. The store can be used after the call with `is_last`.
-    ///
-    /// # Errors
-    /// The store failed, its backend has no replicas, or the rows are unreadable.
-    #[deprecated(note = "read the replica with `Held::sessions` and `Held::fetch`, then use `claim` and `write`")]
-    pub async fn refill(&self, rows: bytes::Bytes, is_last: bool) -> Result<(), StoreError> {
-        self.request(|answer| Work::Refill { rows, is_last, answer }).await
     }
 
     /// Registers a session that is moving here from the store of another node. That node keeps the session until the

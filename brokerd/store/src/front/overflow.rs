@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 
-use counters::internal::Counter;
+use counters::Counter;
 use mqtt::{MessageId, PacketId};
 use platform::hash::HashMap;
 
@@ -29,66 +29,68 @@ pub const fn allow_overflow() -> Op {
     Op::DropDelayed(OVERFLOW_MARK)
 }
 
-/// Whether the end of this process would lose accepted messages.
-#[must_use]
-pub fn has_overflow(store: &Store) -> bool {
-    !store.queue.overflow.lock().is_empty()
-}
-
-/// The queue entries, delayed and retained messages that are only in memory.
-#[must_use]
-pub fn count_overflow(store: &Store) -> usize {
-    let overflow = store.queue.overflow.lock();
-    overflow.by_message.len() + overflow.delayed.len() + overflow.retained.len()
-}
-
-/// See [`crate::Backend::is_nearly_full`].
-#[must_use]
-pub fn is_nearly_full(store: &Store) -> bool {
-    store.backend.is_nearly_full()
-}
-
-/// Whether the queue is a quarter full. At half of it, all publishers have to pause.
-#[must_use]
-pub fn is_falling_behind(store: &Store) -> bool {
-    store.queue.is_quarter_full()
-}
-
-/// A store that is down has its last changes only in its queue.
-#[must_use]
-pub fn may_lack_changes(store: &Store) -> bool {
-    store.queue.state() != State::Ok || has_overflow(store)
-}
-
-/// The committed wills of lower epochs are written, with all that they have caused. Wills come last in the order of writes.
-#[must_use]
-pub fn first_unwritten_will(store: &Store) -> u64 {
-    let is_down = store.queue.state() != State::Ok;
-    let overflow = store.queue.overflow.lock();
-    let has_backlog = overflow.by_message.last().is_some_and(|last| last.is_backlog);
-    // The row of a will is a source itself. It may need the space of the sources that wait for this answer.
-    let has_delayed = overflow.delayed.keys().any(|id| id.worker != WILL);
-    if is_down || has_backlog || has_delayed || !overflow.retained.is_empty() {
-        return 0;
+impl Store {
+    /// Whether the end of this process would lose accepted messages.
+    #[must_use]
+    pub fn has_overflow(&self) -> bool {
+        !self.queue.overflow.lock().is_empty()
     }
-    match overflow.by_message.first() {
-        Some(first) if first.worker == WILL => first.sequence,
-        Some(_) => 0,
-        None => u64::MAX,
+
+    /// The queue entries, delayed and retained messages that are only in memory.
+    #[must_use]
+    pub fn count_overflow(&self) -> usize {
+        let overflow = self.queue.overflow.lock();
+        overflow.by_message.len() + overflow.delayed.len() + overflow.retained.len()
     }
-}
 
-#[must_use]
-pub fn has_unwritten_delayed(store: &Store) -> bool {
-    !store.queue.overflow.lock().delayed.is_empty()
-}
+    /// See [`crate::Backend::is_nearly_full`].
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.backend.is_nearly_full()
+    }
 
-/// For each message, whether some of its queue entries may be only in memory.
-#[must_use]
-pub fn find_unwritten(store: &Store, ids: &[MessageId]) -> Vec<bool> {
-    let is_down = store.queue.state() != State::Ok;
-    let overflow = store.queue.overflow.lock();
-    ids.iter().map(|id| is_down || overflow.has_message(*id)).collect()
+    /// Whether the queue is a quarter full. At half of it, all publishers have to pause.
+    #[must_use]
+    pub fn is_falling_behind(&self) -> bool {
+        self.queue.is_quarter_full()
+    }
+
+    /// A store that is down has its last changes only in its queue.
+    #[must_use]
+    pub fn may_lack_changes(&self) -> bool {
+        self.queue.state() != State::Ok || self.has_overflow()
+    }
+
+    /// The committed wills of lower epochs are written, with all that they have caused. Wills come last in the order of writes.
+    #[must_use]
+    pub fn first_unwritten_will(&self) -> u64 {
+        let is_down = self.queue.state() != State::Ok;
+        let overflow = self.queue.overflow.lock();
+        let has_backlog = overflow.by_message.last().is_some_and(|last| last.is_backlog);
+        // The row of a will is a source itself. It may need the space of the sources that wait for this answer.
+        let has_delayed = overflow.delayed.keys().any(|id| id.worker != WILL);
+        if is_down || has_backlog || has_delayed || !overflow.retained.is_empty() {
+            return 0;
+        }
+        match overflow.by_message.first() {
+            Some(first) if first.worker == WILL => first.sequence,
+            Some(_) => 0,
+            None => u64::MAX,
+        }
+    }
+
+    #[must_use]
+    pub fn has_unwritten_delayed(&self) -> bool {
+        !self.queue.overflow.lock().delayed.is_empty()
+    }
+
+    /// For each message, whether some of its queue entries may be only in memory.
+    #[must_use]
+    pub fn find_unwritten(&self, ids: &[MessageId]) -> Vec<bool> {
+        let is_down = self.queue.state() != State::Ok;
+        let overflow = self.queue.overflow.lock();
+        ids.iter().map(|id| is_down || overflow.has_message(*id)).collect()
+    }
 }
 
 struct UnwrittenEntry {

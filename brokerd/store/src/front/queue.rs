@@ -38,7 +38,6 @@ pub(super) enum Work {
     Expire(UnixMillis, usize, ReplyTx<Expired>),
     Fence(Box<str>, ReplyTx<()>),
     Flush(ReplyTx<()>),
-    Refill { rows: bytes::Bytes, is_last: bool, answer: ReplyTx<()> },
 }
 
 impl Work {
@@ -58,7 +57,7 @@ impl Work {
             Self::Claim(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::ClaimMany(_, answer) | Self::Insert(_, answer) => drop(answer.send(Err(error.clone()))),
             Self::Expire(_, _, answer) => drop(answer.send(Err(error.clone()))),
-            Self::Fence(_, answer) | Self::Flush(answer) | Self::Refill { answer, .. } => {
+            Self::Fence(_, answer) | Self::Flush(answer) => {
                 drop(answer.send(Err(error.clone())));
             }
         }

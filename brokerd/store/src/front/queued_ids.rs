@@ -31,7 +31,6 @@ struct LoadedStore {
 }
 
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct QueuedIds {
     /// Spares each message the lock.
     has_stores: AtomicBool,
@@ -66,27 +65,29 @@ impl QueuedIds {
     }
 }
 
-/// `None` unless [`index_queues`] has run recently.
-#[inline]
-#[must_use]
-pub fn queued_ids(store: &Store) -> Option<&QueuedIds> {
-    let ids = &store.queue.queued_ids;
-    ids.has_stores.load(Relaxed).then_some(ids)
-}
-
-/// Call this for the sessions of a store with the [`OVERFLOW_NOTE`], before they get messages.
-pub async fn index_queues(store: &Store, sessions: Vec<&SessionHead>) {
-    match read_queues(store, sessions).await {
-        Ok(loaded) => store.queue.queued_ids.update(|stores| stores.push(loaded)),
-        Err(error) => return tracing::warn!(%error, "cannot read the queues: sessions may get some messages twice"),
+impl Store {
+    /// `None` unless [`index_queues`] has run recently.
+    #[inline]
+    #[must_use]
+    pub fn queued_ids(&self) -> Option<&QueuedIds> {
+        let ids = &self.queue.queued_ids;
+        ids.has_stores.load(Relaxed).then_some(ids)
     }
-    let queue = Arc::downgrade(&store.queue);
-    tokio::spawn(async move {
-        tokio::time::sleep(LIFETIME).await;
-        if let Some(queue) = queue.upgrade() {
-            queue.queued_ids.update(|stores| drop(stores.remove(0)));
+
+    /// Call this for the sessions of a store with the [`OVERFLOW_NOTE`], before they get messages.
+    pub async fn index_queues(&self, sessions: Vec<&SessionHead>) {
+        match read_queues(self, sessions).await {
+            Ok(loaded) => self.queue.queued_ids.update(|stores| stores.push(loaded)),
+            Err(error) => return tracing::warn!(%error, "cannot read the queues: sessions may get some messages twice"),
         }
-    });
+        let queue = Arc::downgrade(&self.queue);
+        tokio::spawn(async move {
+            tokio::time::sleep(LIFETIME).await;
+            if let Some(queue) = queue.upgrade() {
+                queue.queued_ids.update(|stores| drop(stores.remove(0)));
+            }
+        });
+    }
 }
 
 async fn read_queues(store: &Store, mut sessions: Vec<&SessionHead>) -> Result<LoadedStore, StoreError> {

@@ -27,13 +27,15 @@ impl SpareSpace {
     }
 }
 
-/// See [`crate::Backend::spare_bytes`].
-#[must_use]
-pub fn spare_bytes(store: &Store) -> u64 {
-    store.backend.spare_bytes()
-}
+impl Store {
+    /// See [`crate::Backend::spare_bytes`].
+    #[must_use]
+    pub fn spare_bytes(&self) -> u64 {
+        self.backend.spare_bytes()
+    }
 
-/// Completes when [`spare_bytes`] has fallen notably since the last call. Only one task may wait for that.
-pub async fn spare_space_shrinks(store: &Store) {
-    store.queue.spare_space.has_shrunk.notified().await;
+    /// Completes when [`spare_bytes`] has fallen notably since the last call. Only one task may wait for that.
+    pub async fn spare_space_shrinks(&self) {
+        self.queue.spare_space.has_shrunk.notified().await;
+    }
 }

@@ -27,16 +27,7 @@ const PORT: u16 = 3306;
 /// # Errors
 /// The server does not answer, refuses the login, or has tables of another version.
 pub fn mysql(settings: &ServerSettings) -> Opening<'_> {
-    mysql_with(settings, None)
-}
-
-/// Like [`mysql()`], but each connection reads the password from this file.
-///
-/// # Errors
-/// Like [`mysql()`].
-#[doc(hidden)]
-pub fn mysql_with<'a>(settings: &'a ServerSettings, password_file: Option<&'a Path>) -> Opening<'a> {
-    Box::pin(open(settings, password_file))
+    Box::pin(open(settings, settings.password_file.as_deref()))
 }
 
 async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {

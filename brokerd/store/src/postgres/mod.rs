@@ -33,16 +33,7 @@ const PORT: u16 = 5432;
 /// # Errors
 /// The server does not answer, refuses the login, or has tables of another version.
 pub fn postgres(settings: &ServerSettings) -> Opening<'_> {
-    postgres_with(settings, None)
-}
-
-/// Like [`postgres()`], but each connection reads the password from this file.
-///
-/// # Errors
-/// Like [`postgres()`].
-#[doc(hidden)]
-pub fn postgres_with<'a>(settings: &'a ServerSettings, password_file: Option<&'a Path>) -> Opening<'a> {
-    Box::pin(open(settings, password_file))
+    Box::pin(open(settings, settings.password_file.as_deref()))
 }
 
 async fn open(settings: &ServerSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {

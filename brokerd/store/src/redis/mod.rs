@@ -18,8 +18,8 @@ mod reader;
 mod rows;
 mod scripts;
 
+use std::path::{PathBuf, Path};
 use std::future::Future;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -46,6 +46,8 @@ pub struct RedisSettings {
     pub user: Option<String>,
     /// Never printed.
     pub password: Option<String>,
+    /// If set, each new connection reads its password from this file.
+    pub password_file: Option<PathBuf>,
     pub database: u32,
     /// The prefix of all keys. A hash tag, as in `{brokerd}:`, keeps them together if they are moved.
     pub prefix: String,
@@ -64,6 +66,7 @@ impl RedisSettings {
             address,
             user: None,
             password: None,
+            password_file: None,
             database: 0,
             prefix,
             timeout,
@@ -128,16 +131,7 @@ struct WriterIdentity {
 /// # Errors
 /// The server does not answer, refuses the login, is not supported, or has unsafe settings.
 pub fn redis(settings: &RedisSettings) -> Opening<'_> {
-    redis_with(settings, None)
-}
-
-/// Like [`redis()`], but each connection reads the password from this file.
-///
-/// # Errors
-/// Like [`redis()`].
-#[doc(hidden)]
-pub fn redis_with<'a>(settings: &'a RedisSettings, password_file: Option<&'a Path>) -> Opening<'a> {
-    Box::pin(open(settings, password_file))
+    Box::pin(open(settings, settings.password_file.as_deref()))
 }
 
 async fn open(settings: &RedisSettings, password_file: Option<&Path>) -> Result<Arc<dyn Backend>, StoreError> {

@@ -17,6 +17,8 @@ pub struct ServerSettings {
     pub database: String,
     pub user: String,
     pub password: String,
+    /// If set, each new connection reads its password from this file.
+    pub password_file: Option<PathBuf>,
     pub tls: Tls,
     /// The number of connections for reads. There is one more for changes.
     pub readers: usize,
@@ -34,6 +36,7 @@ impl ServerSettings {
             database: "brokerd".into(),
             user: "brokerd".into(),
             password: String::new(),
+            password_file: None,
             tls: Tls::Off,
             readers: 3,
             timeout: Duration::from_secs(5),

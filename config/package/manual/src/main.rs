@@ -40,7 +40,7 @@ fn reference_pages() -> serde_json::Result<[(&'static str, String); 3]> {
 }
 
 fn write_man_pages(folder: &Path) -> std::io::Result<()> {
-    for (name, command) in [("brokerd", brokerd::cli::Cli::command()), ("brokerctl", brokerctl::command_line())] {
+    for (name, command) in [("brokerd", brokerd_node::cli::Cli::command()), ("brokerctl", brokerctl::command_line())] {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             generate_to(shell, &mut command.clone(), name, folder)?;
         }

@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use brokerd::health::Figure;
-use brokerd::metrics;
+use brokerd_admin::health::Figure;
+use brokerd_base::metrics;
 use clap::{Arg, Command};
 
 /// `docs/brokerctl.md`.
@@ -152,18 +152,18 @@ pub(crate) fn metrics_page() -> String {
     page.push_str(
         "\n## Bridges\n\nThe `name` label contains the bridge name.\n\n| in Prometheus | what it shows |\n|---|---|\n",
     );
-    for (name, help) in brokerd::broker::bridge_metrics() {
+    for (name, help) in brokerd_node::broker::bridge_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
     page.push_str(
         "\n## Histories\n\nThe `name` label contains the name of the [history](history.md). Only the node that has it reports \
          these metrics.\n\n| in Prometheus | what it shows |\n|---|---|\n",
     );
-    for (name, help) in brokerd::broker::history_metrics() {
+    for (name, help) in brokerd_node::broker::history_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
     page.push_str("\n## Rules\n\nThe `name` label contains the id of the rule.\n\n| in Prometheus | what it counts |\n|---|---|\n");
-    for (name, help) in brokerd::broker::rule_metrics() {
+    for (name, help) in brokerd_node::broker::rule_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
     page.push_str(
@@ -171,11 +171,11 @@ pub(crate) fn metrics_page() -> String {
          and adds up all later ones under `(other)`. The last metric has no label. A node without tenants has none of these \
          metrics.\n\n| in Prometheus | what it shows |\n|---|---|\n",
     );
-    for (name, help) in brokerd::broker::tenant_metrics() {
+    for (name, help) in brokerd_node::broker::tenant_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
     page.push_str("\n## Sparkplug\n\nThis metric appears with its first count.\n\n| in Prometheus | what it counts |\n|---|---|\n");
-    for (name, help) in brokerd::broker::sparkplug_metrics() {
+    for (name, help) in brokerd_node::broker::sparkplug_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
     let _ = write!(page, "\n## Histograms, in seconds\n\n| in Prometheus | what it measures |\n|---|---|\n");

@@ -127,7 +127,7 @@ impl Operator {
 
     /// What `brokerd --restore` does.
     fn prepare_restore(&self, node: usize, archive: &[u8]) {
-        let directory = &self.world.nodes[node].config.node.data_dir;
+        let directory = &self.world.nodes[node].config().node.data_dir;
         std::fs::create_dir_all(directory).expect("a writable directory");
         std::fs::write(directory.join("import.archive"), archive).expect("a writable file");
     }

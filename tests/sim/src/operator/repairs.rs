@@ -68,7 +68,7 @@ impl Operator {
             Repair::RestoreRecentSnapshot => self.restore_recent_snapshot(nodes)?,
             Repair::LoseViewFile => {
                 self.world.crash(nodes[0], Crash::Process);
-                std::fs::remove_file(self.world.nodes[nodes[0]].config.node.data_dir.join("view")).expect("a view");
+                std::fs::remove_file(self.world.nodes[nodes[0]].config().node.data_dir.join("view")).expect("a view");
                 self.has_lost_disks = true;
                 self.pause_a_while();
             }
@@ -188,7 +188,7 @@ impl Operator {
 
     fn restore_view_files(&mut self, nodes: &[usize]) -> Option<()> {
         let paths: Vec<_> =
-            nodes.iter().map(|node| self.world.nodes[*node].config.node.data_dir.join("view")).collect();
+            nodes.iter().map(|node| self.world.nodes[*node].config().node.data_dir.join("view")).collect();
         let files: Vec<_> = paths.iter().map(|path| std::fs::read(path).expect("a view")).collect();
         self.restart_in_turn()?;
         self.publish()?;

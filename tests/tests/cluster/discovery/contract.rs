@@ -1,6 +1,6 @@
 use std::net::SocketAddr;
 
-use brokerd::cluster::discovery::Discovery;
+use brokerd_cluster::discovery::Discovery;
 use platform::watch;
 use tests::discovery::{DnsServer, Etcd, Kubernetes};
 

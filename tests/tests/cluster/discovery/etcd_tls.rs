@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use brokerd::cluster::discovery::from_config;
-use brokerd::config;
+use brokerd_cluster::discovery::from_config;
+use brokerd_config as config;
 use tests::ports;
 use tests::wait::{MAX_WAIT, eventually};
 use tokio::process::{Child, Command};
@@ -13,8 +13,10 @@ use tokio::process::{Child, Command};
 use super::place::{self, local_node, loopback_address};
 
 fn write_certificates(directory: &Path, names: &[&str]) {
-    let mut params = rcgen::CertificateParams::default();
-    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let mut params = rcgen::CertificateParams {
+        is_ca: rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained),
+        ..rcgen::CertificateParams::default()
+    };
     params.distinguished_name.push(rcgen::DnType::CommonName, "etcd-ca");
     let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(directory.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();

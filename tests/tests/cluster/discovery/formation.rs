@@ -192,12 +192,12 @@ async fn etcd_key_of_lost_node_expires() {
     cluster.wait_until_all_up().await;
     let (n1, n2, n3) = (cluster.nodes[0].cluster(), cluster.nodes[1].cluster(), cluster.nodes[2].cluster());
     // Reads the list as another node would.
-    let own = brokerd::cluster::discovery::LocalNode {
+    let own = brokerd_cluster::discovery::LocalNode {
         cluster: "brokerd".into(),
         node: "reader".into(),
         address: "127.0.0.1:1".parse().unwrap(),
     };
-    let mut reader = brokerd::cluster::discovery::from_config(&super::place::etcd(vec![etcd.url()]), &own).unwrap();
+    let mut reader = brokerd_cluster::discovery::from_config(&super::place::etcd(vec![etcd.url()]), &own).unwrap();
     let listed = reader.look().await.addresses;
     assert!([n1, n2, n3].iter().all(|node| listed.contains(node)), "{listed:?}");
     cluster.nodes[1].ctl().run(&["cluster", "leave"]).await.ok();

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use brokerd::cluster::discovery::{DEADLINE, from_config};
-use brokerd::config;
+use brokerd_cluster::discovery::{DEADLINE, from_config};
+use brokerd_config as config;
 use tests::discovery::{DnsServer, Etcd, Kubernetes};
 use tests::wait::{MAX_WAIT, eventually};
 use tokio::net::TcpListener;
 
 use super::place::{self, NAME, local_node, loopback_address};
 
-fn dns(names: &DnsServer) -> Box<dyn brokerd::cluster::discovery::Discovery> {
+fn dns(names: &DnsServer) -> Box<dyn brokerd_cluster::discovery::Discovery> {
     let settings = place::dns(names, NAME, config::DnsRecord::A);
     from_config(&config::Discovery::Dns(settings), &local_node(loopback_address(1))).unwrap()
 }
@@ -108,8 +108,7 @@ async fn lost_etcd_key_is_written_again() {
     assert_eq!(other.look().await.addresses, [loopback_address(2)], "the key is gone with the second lease");
     first.look().await;
     assert_eq!(other.look().await.addresses, [loopback_address(1), loopback_address(2)]);
-    let stranger =
-        brokerd::cluster::discovery::LocalNode { cluster: "other".into(), ..local_node(loopback_address(3)) };
+    let stranger = brokerd_cluster::discovery::LocalNode { cluster: "other".into(), ..local_node(loopback_address(3)) };
     assert_eq!(from_config(&settings, &stranger).unwrap().look().await.addresses, [loopback_address(3)]);
 }
 

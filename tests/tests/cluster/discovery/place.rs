@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use brokerd::cluster::discovery::{Discovery, LocalNode, Seeds, from_config};
-use brokerd::config;
+use brokerd_cluster::discovery::{Discovery, LocalNode, Seeds, from_config};
+use brokerd_config as config;
 use platform::watch;
 use tests::discovery::{DnsServer, Etcd, Kubernetes};
 

@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use brokerd::access::{Access, Action, Credentials, Identity, Principal};
-use brokerd::config::{Auth, Config, FileText, Secret, Sources, load};
-use brokerd::listener::Listeners;
+use brokerd_access::auth::{Access, Action, Credentials, Identity, Principal};
+use brokerd_config::{Auth, Config, FileText, Secret, Sources, load};
+use brokerd_engine::listener::Listeners;
 use tests::binaries;
 use tests::users::AuthFiles;
 
@@ -34,7 +34,7 @@ fn auth(passwords: Option<&Path>, rules: Option<&Path>) -> Auth {
 }
 
 fn load_config(file: Option<&Path>, set: &[String]) -> Result<Config, String> {
-    let told = |problem: &brokerd::config::Problem| problem.to_string();
+    let told = |problem: &brokerd_config::Problem| problem.to_string();
     let file = file.map(FileText::read).transpose().map_err(|problem| told(&problem))?;
     let set = [set, &["node.data_dir=/nonexistent".into()]].concat();
     let sources = Sources { file, set, node_name: Some("n1".into()), ..Sources::default() };

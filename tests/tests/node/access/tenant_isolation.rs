@@ -1,6 +1,6 @@
 //! A tenant is isolated without further keys, and a credential works only for its own tenant.
 
-use brokerd::config::{FileText, Running, Sources};
+use brokerd_config::{FileText, Running, Sources};
 use serde_json::json;
 use tests::node::{Node, NodeOptions};
 use tests::packet::Connect;

@@ -190,7 +190,7 @@ async fn group_rotation_resumes_from_its_file() {
         assert_eq!(connack_code(&node, &Connect::v5(&name).login(&name, &secret)).await, 0, "{name}");
     }
     eventually(MAX_WAIT, "all have adopted", async || {
-        let late = ctl(&node, "users list --not-adopted").await;
+        let late = ctl(&node, "users list --never-used").await;
         if late.as_array().is_some_and(Vec::is_empty) { Ok(()) } else { Err(late.to_string()) }
     })
     .await;

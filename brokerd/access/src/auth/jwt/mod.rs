@@ -178,8 +178,8 @@ fn read_login(
     given: &Credentials,
 ) -> Result<(Option<String>, ExternalLogin), &'static str> {
     let (claims, rules) = (token.claims()?, &applicant.policy.scopes);
-    let wanted = &rules.settings.jwt;
-    let is_strict = rules.settings.strict;
+    let wanted = &applicant.policy.auth().jwt_claims;
+    let is_strict = applicant.policy.auth().strict;
     let now = wall().as_secs_f64();
     let (username, mut statement) = claims.login(settings, &wanted.optional, now, is_strict)?;
     if wanted.verifies_iat {

@@ -75,7 +75,6 @@ impl Claims {
                 ClaimValue::Text(text) => Some(&**text),
                 ClaimValue::Username => client.username.as_deref(),
                 ClaimValue::ClientId => Some(&*client.client_id),
-                _ => None,
             };
             let found =
                 if is_strict { self.0.get(name).and_then(Value::as_str).map(Cow::from) } else { self.scalar(name) };

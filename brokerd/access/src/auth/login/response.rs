@@ -58,8 +58,8 @@ pub(in crate::auth) struct Strictness {
 
 impl Strictness {
     pub(in crate::auth) fn of(rules: &Policy) -> Self {
-        let extensions = rules.extensions();
-        Self { is_strict: extensions.strict, needs_lower_case: extensions.lower_case_hashes }
+        let auth = rules.auth();
+        Self { is_strict: auth.strict, needs_lower_case: auth.lower_case_hashes }
     }
 }
 

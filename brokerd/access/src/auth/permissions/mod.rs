@@ -143,7 +143,7 @@ impl Policy {
         let deadline = Instant::now() + TIMEOUT;
         let (mut waiting, mut running, mut replies) = (questions.into_iter(), JoinSet::new(), Vec::new());
         let mut failure: Option<Failure> = None;
-        let is_strict = self.extensions().strict;
+        let is_strict = self.auth().strict;
         loop {
             while running.len() < MAX_CONCURRENT
                 && let Some(question) = waiting.next()

@@ -17,28 +17,26 @@ use super::{first_page, of_this_node, page_size};
 use crate::grpc::answer::ThisNode;
 use crate::grpc::fanout::{absent_members, can_answer, node_timeout};
 
-/// `None` if the node has an earlier version.
 async fn ask(
     this: &ThisNode,
     node: &str,
     mut page: QueryTenantPage,
     timeout: Duration,
-) -> Result<Option<QueryTenants>, Silent> {
+) -> Result<QueryTenants, Silent> {
     let failure = |reason: String, refused| Silent { node: node.to_owned(), reason, refused };
     let silent = |error: AskError| failure(error.to_string(), false);
     page.whole_cluster = false;
     let answer = async {
         if node == this.name() {
-            return of_this_node(this, &page).await.map(Some).map_err(|why| failure(why.into(), true));
+            return of_this_node(this, &page).await.map_err(|why| failure(why.into(), true));
         }
         let nodes = this.nodes().ok_or_else(|| silent(AskError::NotUp(node.to_owned())))?;
-        let mut request = QueryRequest::default();
-        request.question = Some(Question::Tenants(page));
+        let request = QueryRequest { question: Some(Question::Tenants(page)), ..QueryRequest::default() };
         let bytes = nodes.ask(node, request.encode_to_vec().into(), timeout).await.map_err(silent)?;
         match QueryReply::decode(bytes).map(|reply| reply.answer) {
-            Ok(Some(Answer::Tenants(tenants))) => Ok(Some(tenants)),
+            Ok(Some(Answer::Tenants(tenants))) => Ok(tenants),
             Ok(Some(Answer::Error(why))) => Err(failure(why, true)),
-            Ok(_) => Ok(None),
+            Ok(_) => Err(failure("its answer does not fit the question".into(), true)),
             Err(error) => Err(failure(format!("its answer is unreadable: {error}"), true)),
         }
     };
@@ -55,16 +53,15 @@ pub(in crate::grpc) async fn of_cluster(this: &Arc<ThisNode>, asked: &QueryTenan
     let mut answers = requests.join_all().await;
     // The first answer supplies the limits.
     answers.sort_by_key(|(_, member)| (!member.is_self, member.name.clone()));
-    let (mut pages, mut outdated, mut silent) = (Vec::new(), Vec::new(), Vec::new());
-    for (answer, member) in answers {
+    let (mut pages, mut silent) = (Vec::new(), Vec::new());
+    for (answer, _) in answers {
         match answer {
-            Ok(Some(page)) => pages.push(page),
-            Ok(None) => outdated.push(member.name),
+            Ok(page) => pages.push(page),
             Err(why) => silent.push(why),
         }
     }
     let mut sum = add_up(pages, page_size(asked.selection()));
-    (sum.outdated_nodes, sum.summary) = (outdated, Some(Summary { silent, absent: absent_members(this) }));
+    sum.summary = Some(Summary { silent, absent: absent_members(this) });
     sum
 }
 
@@ -100,11 +97,15 @@ pub(in crate::grpc) async fn active_on_peer(
     asked.set_selection(Selection::Active);
     loop {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now());
-        let page = ask(this, node, asked.clone(), left).await.map_err(|silent| silent.reason)?.unwrap_or_default();
+        let page = ask(this, node, asked.clone(), left).await.map_err(|silent| silent.reason)?;
         active.extend(page.rows.into_iter().map(|row| {
-            let mut usage = TenantUsage::default();
-            (usage.name, usage.connections) = (row.name, row.connections);
-            (usage.queued_bytes, usage.messages_rate) = (row.queued_bytes, row.messages_rate);
+            let usage = TenantUsage {
+                name: row.name,
+                connections: row.connections,
+                queued_bytes: row.queued_bytes,
+                messages_rate: row.messages_rate,
+                ..TenantUsage::default()
+            };
             usage
         }));
         if page.next.is_empty() {
@@ -120,8 +121,12 @@ fn pages_have_every_tenant_once_with_the_parts_of_all_nodes() {
     // Node `step` knows the tenants whose number it divides.
     let node_page = |step: usize, after: &str| {
         let row = |number| {
-            let mut row = QueryTenant::default();
-            (row.name, row.connections, row.retained_bytes) = (format!("{number:02}"), 1, 7);
+            let row = QueryTenant {
+                name: format!("{number:02}"),
+                connections: 1,
+                retained_bytes: 7,
+                ..QueryTenant::default()
+            };
             row
         };
         first_page((0..40).step_by(step).map(row).filter(|row| *row.name > *after).collect(), SIZE)

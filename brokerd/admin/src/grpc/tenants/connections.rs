@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_engine::internal::{ConnectionQuestion, ConnectionUsage, client_details, tenant_connections};
+use brokerd_engine::worker::{ConnectionQuestion, ConnectionUsage};
 use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
@@ -20,12 +20,12 @@ const MAX_REQUEST_BYTES: usize = 256 << 10;
 pub(in crate::grpc) async fn describe(this: &ThisNode, mut clients: QueryTenantClients) -> QueryTenantClients {
     let Some(outside) = &this.outside else { return clients };
     let ids: Vec<Arc<str>> = clients.rows.iter_mut().map(|row| std::mem::take(&mut row.client_id).into()).collect();
-    for (place, details) in client_details(&outside.workers, &ids).await {
+    for (place, details) in outside.workers.client_details(&ids).await {
         let row = &mut clients.rows[place];
         row.is_connected = details.is_connected && details.tenant == row.tenant;
     }
     for row in &mut clients.rows {
-        row.connections = tenant_connections(&outside.workers, &row.tenant);
+        row.connections = outside.workers.tenant_connections(&row.tenant);
     }
     clients
 }
@@ -47,12 +47,14 @@ pub(in crate::grpc) async fn ask_peers(this: &Arc<ThisNode>, peers: &[String], q
 async fn ask_page(this: Arc<ThisNode>, peers: Vec<String>, questions: Vec<ConnectionQuestion>) {
     let mut clients = QueryTenantClients::default();
     for question in &questions {
-        let mut row = QueryTenantClient::default();
-        (row.tenant, row.client_id) = (question.tenant.clone(), question.client_id.to_string());
+        let row = QueryTenantClient {
+            tenant: question.tenant.clone(),
+            client_id: question.client_id.to_string(),
+            ..QueryTenantClient::default()
+        };
         clients.rows.push(row);
     }
-    let mut request = QueryRequest::default();
-    request.question = Some(Question::TenantClients(clients));
+    let request = QueryRequest { question: Some(Question::TenantClients(clients)), ..QueryRequest::default() };
     let request = bytes::Bytes::from(request.encode_to_vec());
     let mut asking = JoinSet::new();
     for peer in peers {
@@ -60,16 +62,18 @@ async fn ask_page(this: Arc<ThisNode>, peers: Vec<String>, questions: Vec<Connec
         asking.spawn(brokerd_base::boxed(async move {
             match QueryReply::decode(this.nodes()?.ask(&peer, request, TIMEOUT).await.ok()?).ok()?.answer? {
                 Answer::TenantClients(clients) => Some(clients.rows),
-                _ => None, // a node of an earlier version
+                _ => None,
             }
         }));
     }
     let answers = asking.join_all().await;
     for (place, question) in questions.into_iter().enumerate() {
         let rows = || answers.iter().map(|rows| rows.as_ref()?.get(place));
-        let mut usage = ConnectionUsage::default();
-        usage.is_connected = rows().flatten().any(|row| row.is_connected);
-        usage.connections = rows().try_fold(0, |sum: u64, row| Some(sum.saturating_add(row?.connections)));
+        let usage = ConnectionUsage {
+            is_connected: rows().flatten().any(|row| row.is_connected),
+            connections: rows().try_fold(0, |sum: u64, row| Some(sum.saturating_add(row?.connections))),
+            ..ConnectionUsage::default()
+        };
         let _ = question.answer.send(usage); // the client may have left
     }
 }

@@ -26,7 +26,6 @@ pub(in crate::grpc) async fn of_this_node(
             let names = users.into_iter().flat_map(|users| users.tenant_names(&asked.after, size + 1));
             names.map(|name| row_with_users(name, users)).collect()
         }
-        _ => return Err(UNSUPPORTED),
     };
     Ok(first_page(rows, size))
 }
@@ -39,7 +38,7 @@ async fn all(
 ) -> Result<QueryTenants, &'static str> {
     let rules = this.local.rules().await.ok_or("this node is stopping")?;
     let (mut fixed, mut shared) = (Vec::new(), Vec::new());
-    for (id, scope) in rules.extensions().tenant_listeners() {
+    for (id, scope) in rules.listeners().with_tenants() {
         match &scope.tenant {
             TenantSource::Fixed(tenant) => fixed.push((tenant.to_string(), id)),
             _ => shared.push(id),
@@ -81,9 +80,13 @@ fn row_with_users(name: String, users: Option<&Identities>) -> QueryTenant {
 }
 
 fn active_row(usage: TenantUsage) -> QueryTenant {
-    let mut row = QueryTenant::default();
-    (row.name, row.connections) = (usage.name, usage.connections);
-    (row.queued_bytes, row.messages_rate) = (usage.queued_bytes, usage.messages_rate);
+    let row = QueryTenant {
+        name: usage.name,
+        connections: usage.connections,
+        queued_bytes: usage.queued_bytes,
+        messages_rate: usage.messages_rate,
+        ..QueryTenant::default()
+    };
     row
 }
 

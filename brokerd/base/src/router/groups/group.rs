@@ -21,7 +21,7 @@ struct Remote {
     peer: PeerSlot,
     weight: Weight,
     summary: Summary,
-    /// Older nodes announce only their weight.
+    /// Whether its route has no summary.
     has_only_weight: bool,
     /// Peers name their members only with a hash strategy.
     members: BTreeMap<MemberId, MemberState>,

@@ -108,7 +108,6 @@ pub fn publisher_key(client_id: &str) -> u64 {
 
 /// The key of a message that the broker makes for a client, such as an event or the output of a rule. It selects the same
 /// member as the client's [`publisher_key`], but No Local does not take it for the client.
-#[doc(hidden)]
 #[must_use]
 pub fn derived_key(client_id: &str) -> u64 {
     publisher_key(client_id) ^ 1
@@ -175,7 +174,6 @@ impl Groups {
     }
 
     /// Like [`Self::subscribe`], for a member that all nodes know by its id.
-    #[doc(hidden)]
     pub fn join(
         &self,
         text: &Arc<str>,
@@ -201,7 +199,6 @@ impl Groups {
     }
 
     /// Undoes [`Self::join`]. `member` is the worker and the slot of a session.
-    #[doc(hidden)]
     pub fn leave(&self, text: &Arc<str>, member: (u16, u32), announce: impl Fn(Weight, GroupFlags) -> u64) -> bool {
         let left = self.update_group(text, false, |group| {
             let Some(id) = group.local.remove(member) else { return false };
@@ -228,7 +225,6 @@ impl Groups {
         self.set_state(text, (worker, session), MemberState::from_presence(presence), only_weights(announce));
     }
 
-    #[doc(hidden)]
     pub fn set_state(
         &self,
         text: &Arc<str>,
@@ -240,13 +236,11 @@ impl Groups {
     }
 
     /// Sets the largest packet for [`Self::local_member_for`]. Peers do not learn it.
-    #[doc(hidden)]
     pub fn set_max_size(&self, text: &Arc<str>, member: (u16, u32), max_size: u32) {
         self.update_group(text, false, |group| group.local.set_max_size(member, max_size));
     }
 
     /// The best member on this node for a packet that is too large for some.
-    #[doc(hidden)]
     pub fn local_member_for(&self, text: &str, topic: &str, size: usize) -> Option<Subscriber> {
         self.with_group(text, |group| group.local.first_for_size(size, group.is_hidden(topic)))?
     }
@@ -272,7 +266,6 @@ impl Groups {
     }
 
     /// Applies an announcement of a peer.
-    #[doc(hidden)]
     pub fn apply_remote(&self, text: &str, peer: PeerSlot, weight: Weight, flags: GroupFlags) {
         self.update_group(&Arc::from(text), true, |group| match flags.member() {
             Some((id, state)) => group.set_remote_member(peer, id, state),
@@ -299,7 +292,6 @@ impl Groups {
         });
     }
 
-    #[doc(hidden)]
     pub fn matching(&self, topic: &str) -> Vec<Arc<str>> {
         let mut found = Vec::new();
         self.each_match(topic, |group| found.push(group.shared_filter.clone()));
@@ -329,14 +321,12 @@ impl Groups {
     }
 
     /// Like [`Self::choose_in`], with the state of the chosen member.
-    #[doc(hidden)]
     pub fn choose_with_state(&self, text: &str, terms: &SelectionInput<'_>) -> Option<(Target, MemberState)> {
         self.with_group(text, |group| group.choose(self.strategy, &self.random, terms))?
     }
 
     /// The best state among the members on these peers, and on this node if `here` is set. With a topic, only the members
     /// that can get it count.
-    #[doc(hidden)]
     pub fn best_state(&self, text: &str, topic: Option<&str>, peers: PeerSet, here: bool) -> Option<MemberState> {
         self.with_group(text, |group| group.best_state(topic.is_some_and(|topic| group.is_hidden(topic)), peers, here))?
     }
@@ -380,7 +370,6 @@ impl Groups {
     }
 
     /// Ends the interval of [`Self::begin_redistribution`] at this time instead.
-    #[doc(hidden)]
     pub fn end_redistribution(&self, text: &str, at: mqtt::Time) {
         self.with_group(text, |group| group.next_redistribution.store(at.0, Ordering::Relaxed));
     }

@@ -3,9 +3,7 @@
 use super::{Presence, Weight};
 
 /// How well a member can take messages. The best state comes first. The order is part of the peer protocol.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum MemberState {
     Ready,
     /// Its queue is long, but it keeps its share of a hash strategy.
@@ -77,7 +75,6 @@ impl Summary {
 }
 
 /// Identifies a member on all nodes. It stays the same when the client reconnects or changes nodes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(u32);
 
@@ -117,7 +114,6 @@ pub(super) const fn mix(value: u64) -> u64 {
 }
 
 /// The `flags` of a group's route: the summary of all members, or the state of one. peer-protocol.md has the layout.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupFlags(u32);
 

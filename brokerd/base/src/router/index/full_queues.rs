@@ -30,12 +30,14 @@ pub fn refused_mqtt3_filter(node: &str) -> String {
     format!("{PREFIX}mqtt3/+/{node}")
 }
 
-/// The peers with a row of [`full_store_filter`] that matches a topic.
-#[must_use]
-pub fn full_stores(index: &Index, topic: &str) -> PeerSet {
-    let mut found = Matches::default();
-    index.find_rows(STORE_PREFIX, topic, &mut found);
-    found.remote
+impl Index {
+    /// The peers with a row of [`full_store_filter`] that matches a topic.
+    #[must_use]
+    pub fn full_stores(&self, topic: &str) -> PeerSet {
+        let mut found = Matches::default();
+        self.find_rows(STORE_PREFIX, topic, &mut found);
+        found.remote
+    }
 }
 
 /// Whether this filter was made by [`full_store_filter`].

@@ -16,23 +16,23 @@ pub fn only_history_filter(filter: &str) -> String {
     format!("{PREFIX}{level}/{filter}")
 }
 
-/// Those of `peers` that want this topic only for their histories. Shared groups do not count.
-#[must_use]
-pub fn peers_with_only_histories(index: &Index, topic: &str, peers: PeerSet) -> PeerSet {
-    let candidates = peers.intersection(index.holders(ANY_HISTORY_FILTER).1);
-    if candidates.is_empty() {
-        return candidates;
-    }
-    let level = if topic.starts_with('$') { "$" } else { "-" };
-    let marked_topic = format!("{PREFIX}{level}/{topic}");
-    let has_only_histories = |peer: &PeerSlot| {
-        let marked = index.count_routes(&marked_topic, *peer);
-        marked > 0 && marked == index.count_routes(topic, *peer)
-    };
-    candidates.iter().filter(has_only_histories).fold(PeerSet::default(), PeerSet::with)
-}
-
 impl Index {
+    /// Those of `peers` that want this topic only for their histories. Shared groups do not count.
+    #[must_use]
+    pub fn peers_with_only_histories(&self, topic: &str, peers: PeerSet) -> PeerSet {
+        let candidates = peers.intersection(self.holders(ANY_HISTORY_FILTER).1);
+        if candidates.is_empty() {
+            return candidates;
+        }
+        let level = if topic.starts_with('$') { "$" } else { "-" };
+        let marked_topic = format!("{PREFIX}{level}/{topic}");
+        let has_only_histories = |peer: &PeerSlot| {
+            let marked = self.count_routes(&marked_topic, *peer);
+            marked > 0 && marked == self.count_routes(topic, *peer)
+        };
+        candidates.iter().filter(has_only_histories).fold(PeerSet::default(), PeerSet::with)
+    }
+
     /// How many filters of a peer match a topic.
     fn count_routes(&self, topic: &str, peer: PeerSlot) -> usize {
         let mut count = usize::from(self.holders(topic).1.contains(peer));
@@ -55,8 +55,7 @@ mod tests {
         for filter in [ANY_HISTORY_FILTER, "#", &only_history_filter("#"), "valves/+", "$SYS/#"] {
             index.add_remote(filter, peer);
         }
-        let is_only_history =
-            |topic| !peers_with_only_histories(&index, topic, PeerSet::default().with(peer)).is_empty();
+        let is_only_history = |topic| !index.peers_with_only_histories(topic, PeerSet::default().with(peer)).is_empty();
         assert_eq!(["cameras/1", "valves/1", "$SYS/a", "$x"].map(is_only_history), [true, false, false, false]);
     }
 }

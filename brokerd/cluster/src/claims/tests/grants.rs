@@ -226,7 +226,7 @@ async fn session_end_is_reported_until_confirmed() {
     sim.net.blocked.lock().clear();
     sim.settle().await;
     assert_eq!(sim.nodes["b"].claims.rows(), 0);
-    assert_eq!(sim.nodes["a"].counters.value(Counter::ClaimsLeft), 0);
+    assert_eq!(sim.nodes["a"].counters.get(Counter::ClaimsLeft), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,7 +266,7 @@ async fn dropped_releases_are_counted() {
     for number in 0..MAX_EVENTS + 3 {
         sim.nodes["a"].claims.release(&Arc::from(number.to_string()), Epoch(1)); // nothing reads the events meanwhile
     }
-    assert_eq!(sim.nodes["a"].counters.value(Counter::ClaimsLeft), 3);
+    assert_eq!(sim.nodes["a"].counters.get(Counter::ClaimsLeft), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -453,7 +453,7 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
     let names = ["a", "b", "c", "d"];
     let sim = Sim::start(&names).await;
     let registrar = &sim.nodes["d"];
-    let searched = || registrar.counters.value(Counter::ClaimsSearched);
+    let searched = || registrar.counters.get(Counter::ClaimsSearched);
     let (id, other) =
         (id_with_registrars(&names, "d", &["a", "b"], "a"), id_with_registrars(&names, "d", &["a", "b"], "b"));
     sim.claim("a", &id).await;

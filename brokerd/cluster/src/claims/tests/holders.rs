@@ -20,7 +20,7 @@ async fn held_id_is_refused_by_every_registrar() {
         let second = sim.claim_for("b", &id, "ann").await.unwrap();
         assert_eq!((second.previous.as_deref(), sim.owners(&id)), (Some("a"), vec![("b", second.epoch)]));
     }
-    let refused: u64 = sim.nodes.values().map(|node| node.counters.value(Counter::ClaimsRefused)).sum();
+    let refused: u64 = sim.nodes.values().map(|node| node.counters.get(Counter::ClaimsRefused)).sum();
     assert_eq!((refused, sim.timed_out_claims()), (6, 0));
 }
 

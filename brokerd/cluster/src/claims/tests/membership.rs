@@ -273,20 +273,6 @@ async fn row_of_former_member_starts_a_search() {
 }
 
 #[tokio::test(start_paused = true)]
-#[expect(deprecated)]
-async fn deprecated_is_any_adopted_asks_all_live_nodes() {
-    let mut sim = Sim::start(&["a", "b", "c", "d"]).await;
-    sim.kill("b");
-    sim.set_views(&["a", "c", "d"]);
-    sim.settle().await;
-    let (a, d) = (&sim.nodes["a"].claims, &sim.nodes["d"].claims);
-    assert!(!a.is_any_adopted("b").await);
-    d.set_adopted("b");
-    assert!(a.is_any_adopted("b").await && d.is_any_adopted("b").await);
-    assert!(!d.all_have_adopted("b").await);
-}
-
-#[tokio::test(start_paused = true)]
 async fn new_registrar_learns_of_a_claim_that_was_in_progress() {
     let mut sim = Sim::start(&["b", "c"]).await;
     let id = id_with_registrars(&["b", "c"], "b", &["a", "b", "c"], "a");

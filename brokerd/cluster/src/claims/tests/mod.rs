@@ -191,9 +191,6 @@ impl Peers for Links {
         Box::pin(tokio::time::sleep(lag.unwrap_or(*self.net.drain.lock())))
     }
 
-    fn shares_barriers(&self, node: &str) -> bool {
-        *self.net.earlier_version.lock() != Some(node)
-    }
 
     fn may_return(&self) -> bool {
         self.net.blocked.lock().iter().any(|(from, _)| *from == self.from)
@@ -269,7 +266,6 @@ impl Sim {
             claim_timeout: TIMEOUT,
             clock: clock.clone(),
             counters: counters.clone(),
-            protocol: crate::versions::NEWEST,
             max_wills_bytes: 1 << 20,
         };
         let links = Links { net: self.net.clone(), from: name.to_owned() };
@@ -374,7 +370,7 @@ impl Sim {
     }
 
     fn timed_out_claims(&self) -> u64 {
-        self.nodes.values().map(|node| node.counters.value(Counter::ClaimsTimedOut)).sum()
+        self.nodes.values().map(|node| node.counters.get(Counter::ClaimsTimedOut)).sum()
     }
 }
 

@@ -72,7 +72,7 @@ async fn waiting_request_keeps_its_deadline() {
     sleep(TIMEOUT).await;
     let began = Instant::now();
     assert!(ask(TIMEOUT).await.is_none());
-    assert_eq!((began.elapsed(), sim.nodes["a"].counters.value(Counter::ClaimsUnsent)), (TIMEOUT, 1));
+    assert_eq!((began.elapsed(), sim.nodes["a"].counters.get(Counter::ClaimsUnsent)), (TIMEOUT, 1));
 }
 
 /// New ids of one registrar.
@@ -101,7 +101,7 @@ async fn lookups_to_slow_node_are_throttled() {
         }
     }
     connects.join_all().await;
-    let unsent: u64 = sim.nodes.values().map(|node| node.counters.value(Counter::ClaimsUnsent)).sum();
+    let unsent: u64 = sim.nodes.values().map(|node| node.counters.get(Counter::ClaimsUnsent)).sum();
     let shares = 4 * (8_192 / (16 * 15));
     assert_eq!((sim.net.lookups.load(Ordering::Relaxed), unsent as usize), (shares, 1_600 - shares));
 }
@@ -221,7 +221,7 @@ async fn claim_before_failover_keeps_the_old_owner() {
     *sim.net.unlinked.lock() = Some("c");
     assert_eq!(sim.claim_session("a", claim(&id)).await, Err(Refusal::Silent));
     assert_eq!(sim.row("b", &id).unwrap().owner, "c");
-    let counted = [Counter::ClaimsPostponed, Counter::ClaimsTimedOut].map(|it| sim.nodes["a"].counters.value(it));
+    let counted = [Counter::ClaimsPostponed, Counter::ClaimsTimedOut].map(|it| sim.nodes["a"].counters.get(it));
     assert_eq!(counted, [1, 0]);
 }
 

@@ -5,7 +5,6 @@ use mqtt::session::Will;
 use mqtt::{Message as MqttMessage, MessageId};
 
 use super::*;
-use crate::claims::will_handover::hand_over_wills;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -259,7 +258,7 @@ async fn duplicate_will_is_detected() {
     sleep_secs(599).await;
     assert!(!claims.is_first_copy(id), "remembered for ten minutes");
     assert!(claims.is_first_copy(MessageId { sequence: 6, ..id }), "of another connection");
-    assert_eq!(sim.nodes["a"].counters.value(Counter::DroppedRepeated), 2);
+    assert_eq!(sim.nodes["a"].counters.get(Counter::DroppedRepeated), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -287,7 +286,7 @@ async fn wills_over_the_limit_are_refused() {
     }
     let (count, bytes) = sim.nodes["b"].claims.engine.lock().wills.usage();
     assert!(count == 5 && bytes <= 1 << 20, "{count} wills of {bytes} bytes");
-    assert_eq!(sim.nodes["b"].counters.value(Counter::WillsRefused), 6);
+    assert_eq!(sim.nodes["b"].counters.get(Counter::WillsRefused), 6);
     for n in 0..8 {
         sim.nodes["a"].claims.withdraw(&format!("pump-{n}").into(), Epoch(wall_micros() + 1));
     }
@@ -322,7 +321,7 @@ async fn remaining_nodes_hold_the_wills_of_a_failed_one() {
     sim.remove_node("c");
     sim.settle().await;
     // 22 such wills are more than the limit of one node.
-    assert_eq!(sim.nodes["b"].counters.value(Counter::WillsRefused), 0);
+    assert_eq!(sim.nodes["b"].counters.get(Counter::WillsRefused), 0);
     assert_eq!(sim.stored_wills(), 23);
 }
 
@@ -388,7 +387,7 @@ async fn wills_outlive_stops_of_their_executors_around_a_crash() {
         if crashes_first {
             sim.kill("a");
         }
-        tokio::join!(hand_over_wills(&sim.nodes["b"].claims), hand_over_wills(&sim.nodes["c"].claims));
+        tokio::join!(sim.nodes["b"].claims.hand_over_wills(), sim.nodes["c"].claims.hand_over_wills());
         sim.kill("b");
         sim.kill("c");
         sim.remove_node("a");
@@ -401,9 +400,9 @@ async fn wills_outlive_stops_of_their_executors_around_a_crash() {
 async fn departing_node_refuses_wills_that_it_cannot_pass_on() {
     let mut sim = cluster_with_wills(&["a", "b", "c", "d"], 60).await;
     sim.remove_node("a");
-    hand_over_wills(&sim.nodes["b"].claims).await;
+    sim.nodes["b"].claims.hand_over_wills().await;
     sim.nodes["b"].claims.on_view(vec!["c".into()]);
-    hand_over_wills(&sim.nodes["c"].claims).await;
+    sim.nodes["c"].claims.hand_over_wills().await;
     sim.kill("b");
     sim.remove_node("c");
     sleep_secs(70).await;
@@ -417,8 +416,8 @@ async fn handover_skips_a_node_without_room() {
     sim.add("full", Duration::ZERO);
     sim.nodes["full"].claims.engine.lock().wills = crate::claims::wills::Wills::new(0);
     sim.set_views(&["b", "c", "d", "full"]);
-    hand_over_wills(&sim.nodes["b"].claims).await;
-    assert!(sim.nodes["full"].counters.value(Counter::WillsRefused) > 0);
+    sim.nodes["b"].claims.hand_over_wills().await;
+    assert!(sim.nodes["full"].counters.get(Counter::WillsRefused) > 0);
     sim.remove_node("b");
     sleep_secs(70).await;
     assert_eq!(sim.sent_wills(), ids());
@@ -430,7 +429,7 @@ async fn delay_of_a_will_continues_after_a_restart_of_its_executor() {
         let mut sim = cluster_with_wills(&NAMES, 60).await;
         sim.remove_node("a");
         sleep_secs(20).await;
-        hand_over_wills(&sim.nodes["b"].claims).await;
+        sim.nodes["b"].claims.hand_over_wills().await;
         sim.remove_node("b");
         sim.add("b", Duration::ZERO);
         sim.set_views(&["b", "c"]);
@@ -450,7 +449,7 @@ async fn delay_of_a_will_continues_after_a_restart_of_its_executor() {
 async fn withdrawal_follows_a_will_that_was_handed_over() {
     for has_ended in [false, true] {
         let mut sim = cluster_with_wills(&NAMES, 0).await;
-        hand_over_wills(&sim.nodes["b"].claims).await;
+        sim.nodes["b"].claims.hand_over_wills().await;
         if has_ended {
             sim.kill("b");
         }
@@ -467,7 +466,7 @@ async fn withdrawal_follows_a_will_that_was_handed_over() {
 #[tokio::test(start_paused = true)]
 async fn withdrawal_of_all_wills_reaches_the_copies_of_an_executor_that_has_ended() {
     let mut sim = cluster_with_wills(&NAMES, 0).await;
-    hand_over_wills(&sim.nodes["b"].claims).await;
+    sim.nodes["b"].claims.hand_over_wills().await;
     sim.kill("b");
     sim.nodes["a"].claims.withdraw_all_wills().await;
     sim.remove_node("a");
@@ -478,7 +477,7 @@ async fn withdrawal_of_all_wills_reaches_the_copies_of_an_executor_that_has_ende
 #[tokio::test(start_paused = true)]
 async fn copies_end_if_their_executor_restarts_unnoticed() {
     let mut sim = cluster_with_wills(&NAMES, 0).await;
-    hand_over_wills(&sim.nodes["b"].claims).await;
+    sim.nodes["b"].claims.hand_over_wills().await;
     assert!(sim.stored_wills() > ids().len());
     sim.kill("b");
     sim.add("b", Duration::ZERO);

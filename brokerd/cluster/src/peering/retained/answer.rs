@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::retain::{Buckets, List};
 use brokerd_base::router::{Forward, Outbound, Share};
 use bytes::Bytes;
-use counters::internal::Counter;
 use prost::Message as _;
 use proto::peer::{
     RetainedAnswer, RetainedAsk, RetainedFetch, RetainedHead, RetainedList, RetainedMessages, RetainedPage,
@@ -107,7 +107,7 @@ async fn messages(core: &Core, peer: &Peer, ask: RetainedFetch) -> Option<Retain
         }
         answered += 1;
     }
-    core.replica.counters.count_many(Counter::RetainedSent, count);
+    core.replica.counters.add(Counter::RetainedSent, count);
     let messages = inbound::encode(&found, core.time());
     (answered > 0).then_some(RetainedMessages { messages, answered })
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::retain::{BUCKETS, Buckets, Change, Content, Head, Stamp};
 use bytes::Bytes;
-use counters::internal::Counter;
 use platform::hash::HashMap;
 use prost::Message as _;
 use proto::peer::{
@@ -218,7 +218,7 @@ impl Round<'_> {
         }
         let (count, of) = (deleted.len(), looked_at.len());
         tracing::warn!(peer = %self.peer.name, count, of, "deleted retained messages that this peer deleted long ago");
-        self.replica.counters.count_many(Counter::RetainedBuried, count as u64);
+        self.replica.counters.add(Counter::RetainedBuried, count as u64);
         if let Some(keeper) = &self.replica.keeper {
             keeper.keep(deleted, Box::new(|_| ()));
         }
@@ -253,12 +253,12 @@ impl Round<'_> {
                     Ok(message) => changes.push(change(&Arc::new(message), sent.stamp)),
                     Err(bad) => {
                         self.replica.reject(&self.peer.name, sent, &bad);
-                        core.parts.counters.count_many(Counter::PublishError, 1);
+                        core.parts.counters.add(Counter::PublishError, 1);
                         self.refused += 1;
                     }
                 }
             }
-            self.replica.counters.count_many(Counter::RetainedReceived, changes.len() as u64);
+            self.replica.counters.add(Counter::RetainedReceived, changes.len() as u64);
             self.apply(changes);
             wanted = &wanted[answered..];
         }

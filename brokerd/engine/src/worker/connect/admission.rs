@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep_until};
@@ -24,7 +24,7 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(250);
 pub(crate) fn check_address(shard: &ShardHandle, connected: &Connected) -> Result<(), Option<String>> {
     let shard = shard.borrow();
     let Some(ban) = shard.policy().ban_of_address(connected.peer().ip()) else { return Ok(()) };
-    shard.counters().count(Counter::ClientsBanned);
+    shard.counters().inc(Counter::ClientsBanned);
     Err(Some(format!("banned: {ban}")))
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn check_connect(
     if client.client_id.starts_with("$bridge/") && client.client_id.ends_with(DEAD_LETTERS) {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a dead-letter queue".to_owned()));
     }
-    if store::internal::successor_id(&client.client_id).is_some() {
+    if store::successor_id(&client.client_id).is_some() {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a superseded session".to_owned()));
     }
     if *client.client_id == *RULE_CLIENT_ID {
@@ -54,9 +54,10 @@ pub(crate) fn check_connect(
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a history".to_owned()));
     }
     let (address, user) = (connected.peer().ip(), client.username.as_deref());
-    let of_tenant = || shard.policy().ban_of_tenant(&connected.through().config.tenant, &client.client_id, user);
+    let tenant = connected.through().config.scope.tenant.fixed().map_or("", |name| name);
+    let of_tenant = || shard.policy().ban_of_tenant(tenant, &client.client_id, user);
     if let Some(ban) = shard.policy().ban_of(address, &client.client_id, user).or_else(of_tenant) {
-        shard.counters().count(Counter::ClientsBanned);
+        shard.counters().inc(Counter::ClientsBanned);
         return Err((ReasonCode::Banned.into(), ban.to_string()));
     }
     Ok(())

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::internal::ClusterMode;
+use brokerd_base::ClusterMode;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, Epoch, Grant, Loss, Refusal, Service};
-use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Negotiated;
 use store::{Sid, StoreError};
@@ -278,7 +278,7 @@ async fn claim_with_retry(
         // The pause grows, so that late answers do not multiply the claims.
         let again = Instant::now() + RETRY_DELAY.max(began.elapsed() / 4);
         if !in_progress.has_failed || again >= until {
-            shard.borrow().counters().count_many(Counter::NoQuorumRefused, is_silent.into());
+            shard.borrow().counters().add(Counter::NoQuorumRefused, is_silent.into());
             return (!is_silent).then_some((taken, Some(in_progress), waking)).ok_or(NotAdmitted::NoQuorum.cause());
         }
         drop(in_progress);

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Authenticated, Credentials, Mechanism, Step};
+use brokerd_base::metrics::Counter;
 use brokerd_config::Authenticator;
-use counters::internal::Counter;
 use mqtt::codec::{Limits, Violation};
 use mqtt::packet::Packet;
 use mqtt::session::{Authentication, Negotiated};
@@ -58,8 +58,8 @@ impl AuthExchange<'_> {
                 Step::Continue(question) => {
                     let mut wire = Vec::new();
                     exchange.go_on(&question, limit, &mut wire).map_err(refusal)?;
-                    shard.borrow().counters().count(Counter::AuthSent);
-                    shard.borrow().counters().count(Counter::PacketsSent);
+                    shard.borrow().counters().inc(Counter::AuthSent);
+                    shard.borrow().counters().inc(Counter::PacketsSent);
                     let written = timeout_at(self.deadline, self.transport.write_all(&wire)).await;
                     written.map_err(|_| None)?.map_err(|_| None)?;
                 }
@@ -87,7 +87,7 @@ impl AuthExchange<'_> {
         exchange: &mut Authentication,
     ) -> Result<Option<Box<[u8]>>, Option<Refusal>> {
         let violated = |violation: Violation| {
-            shard.borrow().counters().count(Counter::ProtocolErrors);
+            shard.borrow().counters().inc(Counter::ProtocolErrors);
             refusal(violation)
         };
         let read = self.reader.read(shard, self.transport, Some(Version::V5), &self.limits, check_packet_type).await;
@@ -95,15 +95,15 @@ impl AuthExchange<'_> {
             ReadError::Protocol(violation) => violated(violation),
             ReadError::Transport(_) | ReadError::Closed => None,
         })?;
-        shard.borrow().counters().count(Counter::PacketsReceived);
+        shard.borrow().counters().inc(Counter::PacketsReceived);
         match codec::decode(Version::V5, packet, &self.limits).map_err(violated)? {
             Packet::Auth(auth) => {
-                shard.borrow().counters().count(Counter::AuthReceived);
+                shard.borrow().counters().inc(Counter::AuthReceived);
                 exchange.received(&auth, Time::default()).map_err(violated)?;
                 Ok(auth.data.map(Into::into))
             }
             Packet::Disconnect(_) => {
-                shard.borrow().counters().count(Counter::DisconnectReceived);
+                shard.borrow().counters().inc(Counter::DisconnectReceived);
                 Err(None)
             }
             _ => Err(violated(Violation::BeforeConnack)),

@@ -1,7 +1,6 @@
 //! Replaces the names in a CONNECT with the common name of the client's certificate. All later steps, such as bans, the
 //! login and the choice of the tenant, see only the new names.
 
-use brokerd_access::auth::Access;
 use brokerd_config::{CommonNameUse, Listener};
 use files::pem::{Facts, subject_field};
 use mqtt::ReasonCode;
@@ -19,10 +18,12 @@ pub(super) struct CommonName {
 }
 
 impl CommonName {
-    /// `None` if the listener replaces nothing. A worker's own policy may not have a new listener yet, so this asks `access`.
-    pub(super) fn read(access: &Access, listener: &Listener, transport: &Transport) -> Result<Option<Self>, Refusal> {
-        let usage = listener.tls.as_ref().and_then(|_| access.rules().extensions().common_name_use(listener));
-        let Some(usage) = usage else { return Ok(None) };
+    /// `None` if the listener replaces nothing.
+    pub(super) fn read(listener: &Listener, transport: &Transport) -> Result<Option<Self>, Refusal> {
+        let usage = listener.common_name();
+        if usage == CommonNameUse::default() {
+            return Ok(None);
+        }
         let name = transport.certificate().and_then(|der| subject_field(Facts::of(&der)?.subject, "CN"));
         // Control characters mark the names of tenants and the broker's own sessions.
         let is_valid =

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::session::Negotiated;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -48,6 +48,6 @@ pub(super) async fn protect(
             return Err("it closed its connection while it waited for the will of its previous one");
         }
     }
-    shard.borrow().counters().count(Counter::OverflowUnprotected);
+    shard.borrow().counters().inc(Counter::OverflowUnprotected);
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brokerd_access::auth::{
     Action, Authenticated, CacheView, Check, Credentials, Denied, Identity, Mechanism, Policy, Principal, Verdict,
 };
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::codec::{Limits, Recipient, Violation};
 use mqtt::session::{Negotiated, ServerLimits, Will, negotiate};
 use mqtt::{Message, ReasonCode, codec};
@@ -227,11 +227,11 @@ fn parse_connect(
 ) -> Result<(Negotiated, LoginMethod), (Option<Recipient>, Refusal)> {
     let limits = limits(shard, connected);
     let shard = shard.borrow();
-    shard.counters().count(Counter::ConnectReceived);
-    shard.counters().count(Counter::PacketsReceived);
+    shard.counters().inc(Counter::ConnectReceived);
+    shard.counters().inc(Counter::PacketsReceived);
     let server = server_limits(&shard, connected, &limits);
     let mut connect = codec::decode_connect(packet, &limits).map_err(|error| {
-        shard.counters().count(Counter::ProtocolErrors);
+        shard.counters().inc(Counter::ProtocolErrors);
         let maximum_packet_size = error.maximum_packet_size.unwrap_or(u32::MAX);
         let to = |(version, _)| Recipient { maximum_packet_size, ..Recipient::of(version) };
         let mut refusal = Refusal::from(error.violation);
@@ -251,7 +251,7 @@ fn parse_connect(
     let refused = |refusal| (Some(recipient), refusal);
     connected.has_sent_no_id = connect.client_id.is_empty();
     let common_name =
-        CommonName::read(&shard.shared().access, &connected.through().config, transport).map_err(refused)?;
+        CommonName::read(&connected.through().config, transport).map_err(refused)?;
     if let Some(common_name) = &common_name {
         common_name.apply(&mut connect);
     }
@@ -308,18 +308,18 @@ fn finish_login(
     negotiated: &mut Negotiated,
 ) -> Result<Identity, Option<Refusal>> {
     let shard = shard.borrow();
-    shard.counters().count(Counter::ClientAuthenticate);
+    shard.counters().inc(Counter::ClientAuthenticate);
     let proven = proven.inspect_err(|refusal| {
-        shard.counters().count(match refusal.as_ref().map(|refusal| refusal.reason) {
+        shard.counters().inc(match refusal.as_ref().map(|refusal| refusal.reason) {
             Some(ReasonCode::ServerBusy | ReasonCode::ServerUnavailable) => Counter::AuthenticationBusy,
             Some(ReasonCode::ConnectionRateExceeded) => Counter::AuthenticationThrottled,
             _ => Counter::AuthenticationFailure,
         });
     })?;
-    shard.counters().count(Counter::AuthenticationSuccess);
+    shard.counters().inc(Counter::AuthenticationSuccess);
     if proven.principal == Principal::Anonymous {
-        shard.counters().count(Counter::AuthenticationAnonymous);
-        shard.counters().count(Counter::ClientAuthAnonymous);
+        shard.counters().inc(Counter::AuthenticationAnonymous);
+        shard.counters().inc(Counter::ClientAuthAnonymous);
     }
     let mut identity = Identity::proven(proven, connected.peer().ip());
     shard.policy().add_client_rules(&negotiated.client_id, &mut identity);
@@ -327,10 +327,10 @@ fn finish_login(
         negotiated.username = Some(name.into()); // a certificate or token defines the name, not the CONNECT
     }
     // Before the login, the tenant may have been unknown.
-    let has_tenants = || !identity.tenant().is_empty() || shard.policy().extensions().tenants.separate_client_ids;
+    let has_tenants = || !identity.tenant().is_empty() || shard.policy().tenants().separate_client_ids;
     let is_checked = !identity.principal.is_bridge() && has_tenants();
     if let Some(ban) = is_checked.then(|| shard.policy().ban_of_client(&negotiated.client_id, &identity)).flatten() {
-        shard.counters().count(Counter::ClientsBanned);
+        shard.counters().inc(Counter::ClientsBanned);
         return Err(Some(Refusal { cause: Some(ban.to_string().into()), ..ReasonCode::Banned.into() }));
     }
     negotiated.client_id = identity.session_id(&negotiated.client_id);
@@ -377,14 +377,14 @@ async fn check_will(
     let mut verdict = rules.check(&check, CacheView::default());
     if verdict == Verdict::Unknown {
         let client = rules.credentials(negotiated.client_id.clone(), &identity, negotiated.username.as_deref());
-        shard.borrow().counters().count(Counter::AuthorizationAsked);
+        shard.borrow().counters().inc(Counter::AuthorizationAsked);
         // Boxed, because every connection has this task, and few need this part.
         let asked = Box::pin(timeout_at(deadline, rules.ask_about(&check, client))).await;
         verdict = asked.map_or(Verdict::Failed, |decisions| rules.check(&check, CacheView::any(&decisions)));
     }
     let shard = shard.borrow();
     if verdict == Verdict::Failed {
-        shard.counters().count(Counter::AuthorizationErrors);
+        shard.counters().inc(Counter::AuthorizationErrors);
         let cause = Some("a source of permissions has not answered about its will".into());
         return Err(Some(Refusal { cause, ..ReasonCode::ServerUnavailable.into() }));
     }

@@ -3,8 +3,8 @@
 use std::io;
 use std::io::ErrorKind;
 
+use brokerd_base::metrics::Counter;
 use bytes::{Buf, BytesMut};
-use counters::internal::Counter;
 use mqtt::codec::{Framed, Limits, Violation};
 use mqtt::{Version, codec};
 
@@ -86,7 +86,7 @@ impl PacketReader {
             if read == 0 {
                 return Err(ReadError::Closed);
             }
-            shard.borrow().counters().count_many(Counter::BytesReceived, read as u64);
+            shard.borrow().counters().add(Counter::BytesReceived, read as u64);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::codec::{ConnAck, Recipient};
 use mqtt::{ReasonCode, codec};
 use tokio::time::timeout;
@@ -28,9 +28,9 @@ pub(crate) async fn refuse(
     codec::connack(&mut answer, to.version, &connack, Some(to.maximum_packet_size));
     {
         let shard = shard.borrow();
-        shard.counters().count(Counter::ConnackError);
+        shard.counters().inc(Counter::ConnackError);
         if matches!(reason, ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized) {
-            shard.counters().count(Counter::ConnackAuthError);
+            shard.counters().inc(Counter::ConnackAuthError);
             let why = caller.cause.unwrap_or(&refusal.text);
             shard.log().report_wrong_login(caller, why);
         }

@@ -4,7 +4,7 @@
 use std::io;
 use std::io::ErrorKind;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use crate::listener::Listener;
 use crate::transport::Transport;
@@ -40,9 +40,9 @@ pub(crate) async fn run_handshake(
     let shard = shard.borrow();
     let counters = shard.counters();
     if has_waited {
-        counters.count(Counter::TlsWaited);
+        counters.inc(Counter::TlsWaited);
     }
-    counters.count(match &shaken {
+    counters.inc(match &shaken {
         Ok(()) if transport.is_resumed() => Counter::TlsResumed,
         Ok(()) => Counter::TlsFull,
         Err(_) => Counter::TlsFailed,

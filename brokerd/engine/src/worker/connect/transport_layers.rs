@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::codec;
 use tungstenite::http::HeaderMap;
 
@@ -59,7 +59,7 @@ pub(crate) async fn set_up_layers(
         Err(ReadError::Transport(error)) => error.to_string(),
         Err(ReadError::Protocol(violation)) => {
             let shard = shard.borrow();
-            shard.counters().count(Counter::ProtocolErrors);
+            shard.counters().inc(Counter::ProtocolErrors);
             let settings = &shard.shared().settings;
             let limit = limit_texts::packet_limit(violation, greeting.rest(), None, &limits, settings, &listener);
             if let Some(limit) = &limit {
@@ -91,9 +91,8 @@ async fn upgrade_to_websocket(
     // MQTT itself refuses oversized packets.
     let most = codec::MAX_PACKET_LEN as u64;
     let pages = listener.pages(shard.borrow().policy().has_users());
-    let proxies = shard.borrow().policy().extensions().http_proxies(&listener.config).cloned();
     let adopt_address = |headers: &HeaderMap| {
-        if let Some(proxies) = &proxies {
+        if let Some(proxies) = &listener.config.http_proxies {
             let peer = connected.peer();
             let address = forwarded::client_address(proxies, peer.ip(), headers)?;
             connected.set_peer(SocketAddr::new(address, peer.port()));
@@ -102,7 +101,7 @@ async fn upgrade_to_websocket(
     };
     let upgraded = transport.upgraded_if(path, pages, most, early, adopt_address).await;
     upgraded.map_err(|refused| {
-        shard.borrow().counters().count(Counter::WebSocketRefused);
+        shard.borrow().counters().inc(Counter::WebSocketRefused);
         let RefusedUpgrade { transport, why } = refused?;
         close_without_session(shard, transport);
         Some(format!("WebSocket upgrade: {why}"))
@@ -116,7 +115,7 @@ async fn read_proxy_header(
     connected: &mut Connected,
 ) -> Result<Vec<u8>, Option<String>> {
     let refused = |why: &str| {
-        shard.borrow().counters().count(Counter::ProxyRefused);
+        shard.borrow().counters().inc(Counter::ProxyRefused);
         Err(Some(format!("PROXY protocol: {why}")))
     };
     if !connected.through().trusts(connected.peer().ip()) {

@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use brokerd_base::internal::fail_for_space;
 use brokerd_base::router::{OnDelivered, Outcome};
 use mqtt::{MessageId, Time};
 use parking_lot::Mutex;
@@ -111,7 +110,7 @@ fn pass_on(receipts: &Receipts, outcome: Outcome) {
     let receipts = std::mem::take(&mut *receipts.lock());
     for receipt in receipts {
         match outcome {
-            Outcome::FullThere => fail_for_space(&receipt),
+            Outcome::FullThere => receipt.fail_for_space(),
             outcome if outcome.is_refusal() => receipt.fail(),
             _ => {}
         }

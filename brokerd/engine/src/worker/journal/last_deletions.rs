@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use store::internal::may_lack_changes;
 use store::{Op, Store};
 
 const OPS_PER_WRITE: usize = 4_096;
@@ -29,7 +28,7 @@ impl LastDeletions {
     /// Does nothing while queue entries are only in this process. The next start then publishes the wills again.
     pub(crate) async fn write(&self, is_overflow_copied: bool) {
         let Some(store) = self.store.lock().upgrade() else { return };
-        let must_keep = || may_lack_changes(&store) && !is_overflow_copied;
+        let must_keep = || store.may_lack_changes() && !is_overflow_copied;
         if self.ops.lock().is_empty() || must_keep() {
             return;
         }

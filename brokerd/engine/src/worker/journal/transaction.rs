@@ -78,7 +78,7 @@ impl Transaction {
         self.unfinished_workers.store(workers.len(), Ordering::Release);
         let received = if is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
         let transaction = self.clone();
-        let may_overflow = !is_store_shared && store::internal::adds_only_unrepeatable(&ops);
+        let may_overflow = !is_store_shared && store::adds_only_unrepeatable(&ops);
         let done = Box::new(move |result| transaction.set_result(result, received, may_overflow));
         parts.complete = Some((Batch { ops, done }, workers));
         true

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use mqtt::session::Delivery;
-use mqtt::session::internal::queued_after;
 use mqtt::{Message, MessageId, PacketId, Receipt};
 
 use crate::worker::journal::records;
@@ -117,39 +116,42 @@ impl Workers {
 }
 
 /// The queued messages of a bridge after a sequence number, as far as one turn has read them.
-#[non_exhaustive]
 pub struct ReadAhead {
     pub messages: Vec<(u64, Delivery)>,
     /// The last visited message.
     pub last: u64,
 }
 
-/// Copies the next messages that `is_wanted` selects from behind the window of a connected bridge.
-pub async fn read_ahead(
-    workers: &Workers,
-    session: &str,
-    after: u64,
-    is_wanted: impl Fn(&Message) -> bool + Send + 'static,
-) -> ReadAhead {
-    const MAX_VISITED: usize = 4096;
-    const MAX_MESSAGES: usize = 512;
-    const MAX_BYTES: usize = 1 << 20;
-    let read = move |entry: &Entry, _: &Shared| {
-        let (mut read, mut bytes) = (ReadAhead { messages: Vec::new(), last: after }, 0);
-        for (seq, body) in queued_after(&entry.session, after, MAX_VISITED) {
-            let Some(body) = body.filter(|_| read.messages.len() < MAX_MESSAGES && bytes < MAX_BYTES) else { break };
-            read.last = seq;
-            if is_wanted(&body.message) {
-                bytes += body.message.heap_size();
-                read.messages.push((seq, body.clone()));
+impl Workers {
+    /// Copies the next messages that `is_wanted` selects from behind the window of a connected bridge.
+    pub async fn read_ahead(
+        &self,
+        session: &str,
+        after: u64,
+        is_wanted: impl Fn(&Message) -> bool + Send + 'static,
+    ) -> ReadAhead {
+        const MAX_VISITED: usize = 4096;
+        const MAX_MESSAGES: usize = 512;
+        const MAX_BYTES: usize = 1 << 20;
+        let read = move |entry: &Entry, _: &Shared| {
+            let (mut read, mut bytes) = (ReadAhead { messages: Vec::new(), last: after }, 0);
+            for (seq, body) in entry.session.queued_after(after, MAX_VISITED) {
+                let Some(body) = body.filter(|_| read.messages.len() < MAX_MESSAGES && bytes < MAX_BYTES) else {
+                    break;
+                };
+                read.last = seq;
+                if is_wanted(&body.message) {
+                    bytes += body.message.heap_size();
+                    read.messages.push((seq, body.clone()));
+                }
             }
-        }
-        read
-    };
-    workers.with_entry(session, read).await.unwrap_or(ReadAhead { messages: Vec::new(), last: after })
-}
+            read
+        };
+        self.with_entry(session, read).await.unwrap_or(ReadAhead { messages: Vec::new(), last: after })
+    }
 
-/// Removes messages that [`read_ahead`] has returned. A queue in memory gets new numbers in a move, so the ids must fit too.
-pub async fn remove_read_ahead(workers: &Workers, session: &str, messages: Vec<(u64, MessageId)>) {
-    workers.with_session(session, move |shard, slot| shard.remove_if_queued(slot, &messages)).await;
+    /// Removes messages that [`read_ahead`] has returned. A queue in memory gets new numbers in a move, so the ids must fit too.
+    pub async fn remove_read_ahead(&self, session: &str, messages: Vec<(u64, MessageId)>) {
+        self.with_session(session, move |shard, slot| shard.remove_if_queued(slot, &messages)).await;
+    }
 }

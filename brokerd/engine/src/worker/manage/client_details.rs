@@ -13,7 +13,6 @@ use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
-#[non_exhaustive]
 pub struct ClientDetails {
     /// Empty without a tenant.
     pub tenant: String,
@@ -28,39 +27,41 @@ pub struct ClientDetails {
     pub drops: Option<Drops>,
 }
 
-pub async fn client_details(workers: &Workers, client_ids: &[Arc<str>]) -> Vec<IndexedRow<ClientDetails>> {
-    let row = |_: usize, entry: &Entry, _: &Shared| {
-        vec![ClientDetails {
-            tenant: entry.identity.tenant().to_owned(),
-            mountpoint: entry.identity.mountpoint().map(ToString::to_string).unwrap_or_default(),
-            is_connected: entry.conn.is_some(),
-            user: entry.identity.principal.name().map(str::to_owned),
-            epoch: entry.epoch.0,
-            end_cause: entry.history.end_cause(),
-            drops: entry.history.drops().cloned(),
-        }]
-    };
-    workers.rows_by_id(client_ids, client_ids.len(), row).await
-}
+impl Workers {
+    pub async fn client_details(&self, client_ids: &[Arc<str>]) -> Vec<IndexedRow<ClientDetails>> {
+        let row = |_: usize, entry: &Entry, _: &Shared| {
+            vec![ClientDetails {
+                tenant: entry.identity.tenant().to_owned(),
+                mountpoint: entry.identity.mountpoint().map(ToString::to_string).unwrap_or_default(),
+                is_connected: entry.conn.is_some(),
+                user: entry.identity.principal.name().map(str::to_owned),
+                epoch: entry.epoch.0,
+                end_cause: entry.history.end_cause(),
+                drops: entry.history.drops().cloned(),
+            }]
+        };
+        self.rows_by_id(client_ids, client_ids.len(), row).await
+    }
 
-/// Whether a client has a session on this node, which may be arriving or departing.
-pub async fn has_client(workers: &Workers, client_id: &str) -> bool {
-    workers.with_entry(client_id, |entry, _| !entry.is_bridge()).await == Some(true)
-}
+    /// Whether a client has a session on this node, which may be arriving or departing.
+    pub async fn has_client(&self, client_id: &str) -> bool {
+        self.with_entry(client_id, |entry, _| !entry.is_bridge()).await == Some(true)
+    }
 
-/// Whether the cluster may have stored sessions that no node has loaded, as during a failover.
-pub async fn may_lack_sessions(workers: &Workers) -> bool {
-    let service = workers.call(0, |shard| shard.shared().forward.service()).await;
-    !matches!(service, Some(Service::Unreplicated | Service::Serving))
-}
+    /// Whether the cluster may have stored sessions that no node has loaded, as during a failover.
+    pub async fn may_lack_sessions(&self) -> bool {
+        let service = self.call(0, |shard| shard.shared().forward.service()).await;
+        !matches!(service, Some(Service::Unreplicated | Service::Serving))
+    }
 
-/// The events of a client on this node, and since when they are complete. `None` if the log is off. Any worker may have
-/// refused the client.
-pub async fn connection_events(workers: &Workers, client_id: &str) -> Option<(Vec<ConnectionEvent>, u64)> {
-    let client_id: Arc<str> = client_id.into();
-    let parts = workers.call_each(move |shard: &mut Shard| shard.log().connection_log.events_of(&client_id)).await;
-    parts.into_iter().flatten().reduce(|(mut all, since), (events, complete_since)| {
-        all.extend(events);
-        (all, since.max(complete_since))
-    })
+    /// The events of a client on this node, and since when they are complete. `None` if the log is off. Any worker may have
+    /// refused the client.
+    pub async fn connection_events(&self, client_id: &str) -> Option<(Vec<ConnectionEvent>, u64)> {
+        let client_id: Arc<str> = client_id.into();
+        let parts = self.call_each(move |shard: &mut Shard| shard.log().connection_log.events_of(&client_id)).await;
+        parts.into_iter().flatten().reduce(|(mut all, since), (events, complete_since)| {
+            all.extend(events);
+            (all, since.max(complete_since))
+        })
+    }
 }

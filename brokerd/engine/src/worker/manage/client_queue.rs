@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::session::internal::{Listed, list_in_flight, list_queued};
-use mqtt::session::{MessageMeta, Stage};
+use mqtt::session::{Listed, MessageMeta, Stage};
 use mqtt::{Message, Qos};
 
 use crate::worker::sessions::entry::Entry;
@@ -14,7 +13,6 @@ use crate::worker::workers::Workers;
 const MESSAGES_PER_STEP: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum QueueError {
     #[error("this node has no session of the client: it has ended or moved")]
     Missing,
@@ -35,7 +33,6 @@ pub struct QueueListing {
     pub max_bytes: usize,
 }
 
-#[non_exhaustive]
 pub struct QueuedMessage {
     pub position: u64,
     pub qos: Qos,
@@ -45,7 +42,6 @@ pub struct QueuedMessage {
     pub message: Option<Arc<Message>>,
 }
 
-#[non_exhaustive]
 pub struct QueuePage {
     pub messages: Vec<QueuedMessage>,
     pub has_more: bool,
@@ -54,7 +50,6 @@ pub struct QueuePage {
 }
 
 #[derive(Default)]
-#[non_exhaustive]
 pub struct Purged {
     pub queued: usize,
     pub in_flight: usize,
@@ -71,53 +66,55 @@ fn client_at(shard: &Shard, slot: Slot) -> Result<&Entry, QueueError> {
     }
 }
 
-/// # Errors
-/// If the session is not here, or the store fails.
-pub async fn list_queue(workers: &Workers, client_id: &str, listing: QueueListing) -> Result<QueuePage, QueueError> {
-    let QueueListing { is_in_flight, after, max_messages, max_bytes } = listing;
-    let read = move |shard: &mut Shard, slot| {
-        let entry = client_at(shard, slot)?;
-        let (in_flight, _, queued, _) = entry.session.depths();
-        let (listed, count) = match is_in_flight {
-            true => (list_in_flight(&entry.session, after, max_messages + 1), in_flight),
-            false => (list_queued(&entry.session, after, max_messages + 1), queued),
+impl Workers {
+    /// # Errors
+    /// If the session is not here, or the store fails.
+    pub async fn list_queue(&self, client_id: &str, listing: QueueListing) -> Result<QueuePage, QueueError> {
+        let QueueListing { is_in_flight, after, max_messages, max_bytes } = listing;
+        let read = move |shard: &mut Shard, slot| {
+            let entry = client_at(shard, slot)?;
+            let (in_flight, _, queued, _) = entry.session.depths();
+            let (listed, count) = match is_in_flight {
+                true => (entry.session.list_in_flight(after, max_messages + 1), in_flight),
+                false => (entry.session.list_queued(after, max_messages + 1), queued),
+            };
+            Ok((listed, count, entry.sid().zip(shard.shared().store.clone())))
         };
-        Ok((listed, count, entry.sid().zip(shard.shared().store.clone())))
-    };
-    let (mut listed, count, place) = workers.with_session(client_id, read).await.ok_or(QueueError::Missing)??;
-    let length = page_length(&listed, max_messages, max_bytes);
-    let has_more = listed.len() > length;
-    listed.truncate(length);
+        let (mut listed, count, place) = self.with_session(client_id, read).await.ok_or(QueueError::Missing)??;
+        let length = page_length(&listed, max_messages, max_bytes);
+        let has_more = listed.len() > length;
+        listed.truncate(length);
 
-    let mut messages = Vec::new();
-    let mut missing = Vec::new();
-    for (position, MessageMeta { seq, qos, stage, .. }, body) in listed {
-        if body.is_none() && !matches!(stage, Stage::Released(_)) {
-            missing.push((seq, messages.len()));
-        }
-        let retain = body.as_ref().is_some_and(|body| body.retain);
-        messages.push(QueuedMessage { position, qos, stage, retain, message: body.map(|body| body.message) });
-    }
-    if let Some((sid, store)) = place.filter(|_| !missing.is_empty()) {
-        // A full store still has its older messages.
-        if workers.commit().await {
-            let _ = store.flush().await;
-        }
-        missing.sort_unstable();
-        while let Some((first, _)) = missing.first() {
-            let page = store.fetch(sid, first.saturating_sub(1), missing.len(), max_bytes).await;
-            let page = page.map_err(|_| QueueError::Store)?;
-            let last = page.last().map_or(u64::MAX, |stored| stored.seq.max(*first));
-            for stored in page {
-                if let Ok(at) = missing.binary_search_by_key(&stored.seq, |(seq, _)| *seq) {
-                    let row = &mut messages[missing[at].1];
-                    (row.retain, row.message) = (stored.entry.retain, Some(stored.message));
-                }
+        let mut messages = Vec::new();
+        let mut missing = Vec::new();
+        for (position, MessageMeta { seq, qos, stage, .. }, body) in listed {
+            if body.is_none() && !matches!(stage, Stage::Released(_)) {
+                missing.push((seq, messages.len()));
             }
-            missing.retain(|(seq, _)| *seq > last);
+            let retain = body.as_ref().is_some_and(|body| body.retain);
+            messages.push(QueuedMessage { position, qos, stage, retain, message: body.map(|body| body.message) });
         }
+        if let Some((sid, store)) = place.filter(|_| !missing.is_empty()) {
+            // A full store still has its older messages.
+            if self.commit().await {
+                let _ = store.flush().await;
+            }
+            missing.sort_unstable();
+            while let Some((first, _)) = missing.first() {
+                let page = store.fetch(sid, first.saturating_sub(1), missing.len(), max_bytes).await;
+                let page = page.map_err(|_| QueueError::Store)?;
+                let last = page.last().map_or(u64::MAX, |stored| stored.seq.max(*first));
+                for stored in page {
+                    if let Ok(at) = missing.binary_search_by_key(&stored.seq, |(seq, _)| *seq) {
+                        let row = &mut messages[missing[at].1];
+                        (row.retain, row.message) = (stored.entry.retain, Some(stored.message));
+                    }
+                }
+                missing.retain(|(seq, _)| *seq > last);
+            }
+        }
+        Ok(QueuePage { messages, has_more, count })
     }
-    Ok(QueuePage { messages, has_more, count })
 }
 
 fn page_length(listed: &[Listed], max_messages: usize, max_bytes: usize) -> usize {
@@ -129,30 +126,33 @@ fn page_length(listed: &[Listed], max_messages: usize, max_bytes: usize) -> usiz
     fitting.count().max(1).min(listed.len())
 }
 
-/// Removes at most as many messages as were queued at the start, so that it ends while publishers go on.
-///
-/// # Errors
-/// If the session is not here, or the store fails. A part may have been removed.
-pub async fn purge_queue(workers: &Workers, client_id: &str) -> Result<Purged, QueueError> {
-    let (worker, client_id) = (workers.mailboxes.worker_of(client_id), Arc::<str>::from(client_id));
-    let (mut purged, mut left) = (Purged::default(), usize::MAX);
-    while left > 0 {
-        let client_id = client_id.clone();
-        let step = move |shard: &mut Shard| {
-            let slot = shard.sessions().find(&client_id).ok_or(QueueError::Missing)?;
-            let left = left.min(client_at(shard, slot)?.session.depths().2);
-            let (queued, in_flight) = purge::purge(shard, slot, left.min(MESSAGES_PER_STEP));
-            let entry = client_at(shard, slot)?;
-            let kept = if entry.conn.is_some() { entry.session.depths().0 } else { 0 };
-            Ok((Purged { queued, in_flight, kept }, left - queued))
-        };
-        let (part, rest) = workers.call_paced(worker, step).await.map_err(|_| QueueError::Missing)??;
-        purged = Purged { queued: purged.queued + part.queued, in_flight: purged.in_flight + part.in_flight, ..part };
-        left = rest;
-        // Each step waits for the store, so that the deletions of a long queue do not fill it.
-        if !workers.commit().await {
-            return Err(QueueError::Store);
+impl Workers {
+    /// Removes at most as many messages as were queued at the start, so that it ends while publishers go on.
+    ///
+    /// # Errors
+    /// If the session is not here, or the store fails. A part may have been removed.
+    pub async fn purge_queue(&self, client_id: &str) -> Result<Purged, QueueError> {
+        let (worker, client_id) = (self.mailboxes.worker_of(client_id), Arc::<str>::from(client_id));
+        let (mut purged, mut left) = (Purged::default(), usize::MAX);
+        while left > 0 {
+            let client_id = client_id.clone();
+            let step = move |shard: &mut Shard| {
+                let slot = shard.sessions().find(&client_id).ok_or(QueueError::Missing)?;
+                let left = left.min(client_at(shard, slot)?.session.depths().2);
+                let (queued, in_flight) = purge::purge(shard, slot, left.min(MESSAGES_PER_STEP));
+                let entry = client_at(shard, slot)?;
+                let kept = if entry.conn.is_some() { entry.session.depths().0 } else { 0 };
+                Ok((Purged { queued, in_flight, kept }, left - queued))
+            };
+            let (part, rest) = self.call_paced(worker, step).await.map_err(|_| QueueError::Missing)??;
+            purged =
+                Purged { queued: purged.queued + part.queued, in_flight: purged.in_flight + part.in_flight, ..part };
+            left = rest;
+            // Each step waits for the store, so that the deletions of a long queue do not fill it.
+            if !self.commit().await {
+                return Err(QueueError::Store);
+            }
         }
+        Ok(purged)
     }
-    Ok(purged)
 }

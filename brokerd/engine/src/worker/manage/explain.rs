@@ -15,7 +15,6 @@ use crate::worker::workers::Workers;
 
 /// A PUBLISH or SUBSCRIBE that an operator describes. A session that fits the description supplies its login.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct AccessRequest {
     pub client_id: String,
     /// Empty for an anonymous client.
@@ -29,7 +28,6 @@ pub struct AccessRequest {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Explanation {
     pub verdict: Verdict,
     pub explained: AuthzExplanation,
@@ -56,9 +54,8 @@ impl AccessRequest {
 
 impl Workers {
     /// `authz.superusers`
-    #[doc(hidden)]
     pub async fn superusers(&self) -> BTreeSet<String> {
-        let read = |shard: &mut Shard| shard.policy().extensions().superusers.clone();
+        let read = |shard: &mut Shard| shard.policy().auth().authz.superusers.clone();
         self.call(self.worker_of(""), read).await.unwrap_or_default()
     }
 

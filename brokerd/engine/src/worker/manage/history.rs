@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use brokerd_base::internal::ANY_HISTORY_FILTER;
-use brokerd_base::router::{Matches, PeerSet};
+use brokerd_base::router::{ANY_HISTORY_FILTER, Matches, PeerSet};
 use brokerd_base::time::Reading;
 use brokerd_config::History;
 use mqtt::message::SharedMessage;
@@ -26,7 +25,6 @@ use crate::worker::workers::Workers;
 const FETCH_BYTES: usize = 2 << 20;
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum HistoryError {
     #[error("it is moving to another node")]
     NotHere,
@@ -36,7 +34,6 @@ pub enum HistoryError {
 
 /// Where a history is, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum HistoryLocation {
     /// On this node or a live peer, or in a failover.
     Running,
@@ -46,7 +43,6 @@ pub enum HistoryLocation {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct HistoryMessage {
     pub seq: u64,
     pub at: UnixMillis,
@@ -60,7 +56,6 @@ pub struct HistoryHandle<'a> {
     client_id: Arc<str>,
 }
 
-#[doc(hidden)]
 impl Workers {
     /// Call this before [`Self::start`] or [`Self::reconfigure`], so that recorded messages name their publishers.
     pub fn configure_histories(&self, histories: &[History]) {
@@ -117,7 +112,7 @@ impl Workers {
         let store = self.call(0, |shard| shard.shared().store.clone()).await.flatten();
         let Some(store) = store else { return std::future::pending().await };
         loop {
-            store::internal::spare_space_shrinks(&store).await;
+            store.spare_space_shrinks().await;
             let names = self.histories.present.lock().clone();
             for name in names {
                 let history = self.history(&name);

@@ -6,7 +6,7 @@ use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
 use crate::worker::journal::records::{self, RecordExtras};
-use crate::worker::manage::superseded::{Successor, find_successor};
+use crate::worker::manage::superseded::Successor;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::shard::{Shard, ended_members, restore};
@@ -26,12 +26,12 @@ impl Drop for ImportPause {
     }
 }
 
-/// Keeps the QoS 2 identifiers of the imported sessions from hiding new messages.
-pub async fn mark_archived_ids(workers: &Workers) {
-    workers.call_all(restore::mark_archived_ids).await;
-}
-
 impl Workers {
+    /// Keeps the QoS 2 identifiers of the imported sessions from hiding new messages.
+    pub async fn mark_archived_ids(&self) {
+        self.call_all(restore::mark_archived_ids).await;
+    }
+
     /// Also returns the client ids of all sessions, including those of bridges.
     pub async fn pause_for_import(&self) -> (ImportPause, Vec<Arc<str>>) {
         let pause = ImportPause(self.clone());
@@ -58,7 +58,7 @@ impl Workers {
         // An added subscription gets all its retained messages, and merged messages count as not sent.
         let RecordExtras { former_groups: former, user_stamp, .. } = RecordExtras::take_from(&mut record);
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
-        if find_successor(self, &client_id, principal.clone(), user_stamp, u64::MAX).await == Successor::Unrelated {
+        if self.find_successor(&client_id, principal.clone(), user_stamp, u64::MAX).await == Successor::Unrelated {
             return false;
         }
         let missing = move |entry: &Entry, _: &Shared| {

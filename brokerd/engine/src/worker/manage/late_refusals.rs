@@ -8,9 +8,9 @@ use platform::hash::HashSet;
 use store::{Store, StoreError, Stored};
 use tokio::time::{Instant, sleep};
 
+use crate::worker::shard::{refusals, Shard, evictions};
 use crate::worker::journal::evictions::EvictedRow;
 use crate::worker::journal::late_refusals::LateRefusals;
-use crate::worker::shard::{Shard, evictions, refusals};
 use crate::worker::workers::Workers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -30,29 +30,31 @@ impl Drop for RefusedIds {
     }
 }
 
-/// Waits for publications of this node's clients that were refused after their routing.
-pub async fn take_late_refusals(workers: &Workers) -> RefusedIds {
-    let mut refused = workers.late_refusals.take().await;
-    let count = refused.len();
-    // After a crash, a packet identifier that is still stored would acknowledge the repeat without routing it.
-    if refused.iter().any(|(_, qos)| *qos == Qos::ExactlyOnce) && !workers.commit().await {
-        refused.retain(|(_, qos)| *qos != Qos::ExactlyOnce);
+impl Workers {
+    /// Waits for publications of this node's clients that were refused after their routing.
+    pub async fn take_late_refusals(&self) -> RefusedIds {
+        let mut refused = self.late_refusals.take().await;
+        let count = refused.len();
+        // After a crash, a packet identifier that is still stored would acknowledge the repeat without routing it.
+        if refused.iter().any(|(_, qos)| *qos == Qos::ExactlyOnce) && !self.commit().await {
+            refused.retain(|(_, qos)| *qos != Qos::ExactlyOnce);
+        }
+        RefusedIds { ids: refused.into_iter().map(|(id, _)| id).collect(), count, source: self.late_refusals.clone() }
     }
-    RefusedIds { ids: refused.into_iter().map(|(id, _)| id).collect(), count, source: workers.late_refusals.clone() }
-}
 
-/// Removes refused messages from their queues, and puts back the messages that were dropped for them.
-pub async fn retract(workers: &Workers, ids: &[MessageId]) {
-    let ids: Arc<HashSet<MessageId>> = Arc::new(ids.iter().copied().collect());
-    for worker in workers.worker_ids() {
-        let ids = ids.clone();
-        let retract = move |shard: &mut Shard| (refusals::retract(shard, &ids), shard.shared().store.clone());
-        if let Some((rows, Some(store))) = workers.call(worker, retract).await
-            && !rows.is_empty()
-        {
-            // The caller may be a request that times out.
-            let restoring = restore_rows(workers.clone(), worker, store, rows);
-            let _ = tokio::spawn(brokerd_base::boxed(restoring)).await;
+    /// Removes refused messages from their queues, and puts back the messages that were dropped for them.
+    pub async fn retract(&self, ids: &[MessageId]) {
+        let ids: Arc<HashSet<MessageId>> = Arc::new(ids.iter().copied().collect());
+        for worker in self.worker_ids() {
+            let ids = ids.clone();
+            let retract = move |shard: &mut Shard| (refusals::retract(shard, &ids), shard.shared().store.clone());
+            if let Some((rows, Some(store))) = self.call(worker, retract).await
+                && !rows.is_empty()
+            {
+                // The caller may be a request that times out.
+                let restoring = restore_rows(self.clone(), worker, store, rows);
+                let _ = tokio::spawn(brokerd_base::boxed(restoring)).await;
+            }
         }
     }
 }
@@ -85,23 +87,25 @@ async fn read_rows(store: &Store, mut rows: &[EvictedRow]) -> Result<Vec<Stored>
     Ok(found)
 }
 
-/// Completes when this node has answered all publications so far, and has retracted the refused ones everywhere.
-pub async fn await_answered_publications(workers: &Workers) {
-    let now = Instant::now();
-    let has_earlier = move |shard: &mut Shard| evictions::has_unanswered_publication(shard, now);
-    let mut pause = POLL_INTERVAL;
-    while workers.call_all(has_earlier).await.contains(&true) || !workers.late_refusals.is_idle() {
-        sleep(pause).await;
-        pause = (pause * 2).min(50 * POLL_INTERVAL);
+impl Workers {
+    /// Completes when this node has answered all publications so far, and has retracted the refused ones everywhere.
+    pub async fn await_answered_publications(&self) {
+        let now = Instant::now();
+        let has_earlier = move |shard: &mut Shard| evictions::has_unanswered_publication(shard, now);
+        let mut pause = POLL_INTERVAL;
+        while self.call_all(has_earlier).await.contains(&true) || !self.late_refusals.is_idle() {
+            sleep(pause).await;
+            pause = (pause * 2).min(50 * POLL_INTERVAL);
+        }
     }
-}
 
-/// Waits until a full queue has dropped a message. Its row stays until [`delete_evicted_rows`].
-pub async fn await_evicted_rows(workers: &Workers) {
-    workers.late_refusals.evicted.notified().await;
-    workers.call_all(evictions::begin_round).await;
-}
+    /// Waits until a full queue has dropped a message. Its row stays until [`delete_evicted_rows`].
+    pub async fn await_evicted_rows(&self) {
+        self.late_refusals.evicted.notified().await;
+        self.call_all(evictions::begin_round).await;
+    }
 
-pub async fn delete_evicted_rows(workers: &Workers) {
-    workers.call_all(evictions::end_round).await;
+    pub async fn delete_evicted_rows(&self) {
+        self.call_all(evictions::end_round).await;
+    }
 }

@@ -213,6 +213,8 @@ pub(crate) fn client_view(entry: &Entry, shared: &Shared) -> ClientView {
         peername: connected.map(Connected::peername).or_else(|| last.map(LastConnection::peername)).unwrap_or_default(),
         listener: connected.map(Connected::listener).or_else(|| last.map(LastConnection::listener)).unwrap_or_default(),
         protocol_level: entry.protocol_level(),
+        tenant: entry.identity.tenant().to_owned(),
+        end_cause: history.end_cause(),
         clean_start: entry.clean_start,
         keepalive: keepalive.or_else(|| last.map(|last| last.keep_alive)).unwrap_or_default(),
         session_expiry_interval: session.expiry(),

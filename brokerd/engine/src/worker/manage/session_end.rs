@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
-use counters::internal::Counter;
 use mqtt::{Message, ReasonCode};
 
 use crate::worker::manage::query::SESSIONS_PER_TURN;

@@ -34,9 +34,9 @@ impl Workers {
     pub async fn sparkplug_overflows(&self) -> u64 {
         self.call_each(|shard| observe::births(shard).overflows()).await.into_iter().sum()
     }
-}
 
-/// Call this before `sparkplug.aware` takes effect. `since` is a time of the hybrid clock.
-pub fn trust_certificates_since(workers: &Workers, since: u64) {
-    workers.certificates_since.store(since, std::sync::atomic::Ordering::Relaxed);
+    /// Call this before `sparkplug.aware` takes effect. `since` is a time of the hybrid clock.
+    pub fn trust_certificates_since(&self, since: u64) {
+        self.certificates_since.store(since, std::sync::atomic::Ordering::Relaxed);
+    }
 }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use mqtt::MessageId;
-use mqtt::session::internal::{count_unreceived, undelivered};
 use platform::hash::HashSet;
 use store::{Body, Stored};
 
@@ -16,7 +15,6 @@ use crate::worker::workers::Workers;
 const PAGE_MESSAGES: usize = 1_024;
 const PAGE_BYTES: usize = 256 << 10;
 
-#[non_exhaustive]
 pub struct SupersededSession {
     pub client_id: Arc<str>,
     pub principal: Option<Box<str>>,
@@ -31,7 +29,6 @@ pub struct SupersededSession {
 
 /// The session of a client id on this node, as the receiver of an earlier session's messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Successor {
     /// This node has none, it is moving, or its client has yet to subscribe.
     Missing,
@@ -40,51 +37,53 @@ pub enum Successor {
     Present,
 }
 
-/// Completes when a worker has got a superseded session since the last call.
-pub async fn await_superseded(workers: &Workers) {
-    workers.superseded.notified().await;
-}
+impl Workers {
+    /// Completes when a worker has got a superseded session since the last call.
+    pub async fn await_superseded(&self) {
+        self.superseded.notified().await;
+    }
 
-pub async fn superseded_sessions(workers: &Workers) -> Vec<SupersededSession> {
-    let list = |shard: &mut Shard| {
-        let slots = shard.sessions().slots_where(Entry::is_superseded);
-        let describe = |slot| {
-            let is_complete = superseded::close_queue(shard, slot);
-            let entry = shard.sessions().at(slot)?;
-            Some(SupersededSession {
-                client_id: entry.session.client_id().clone(),
-                principal: records::principal(&entry.identity),
-                user_stamp: shard.policy().user_stamp(&entry.identity),
-                messages: count_unreceived(&entry.session) as u64,
-                epoch: entry.epoch.0,
-                is_complete,
-            })
+    pub async fn superseded_sessions(&self) -> Vec<SupersededSession> {
+        let list = |shard: &mut Shard| {
+            let slots = shard.sessions().slots_where(Entry::is_superseded);
+            let describe = |slot| {
+                let is_complete = superseded::close_queue(shard, slot);
+                let entry = shard.sessions().at(slot)?;
+                Some(SupersededSession {
+                    client_id: entry.session.client_id().clone(),
+                    principal: records::principal(&entry.identity),
+                    user_stamp: shard.policy().user_stamp(&entry.identity),
+                    messages: entry.session.count_unreceived() as u64,
+                    epoch: entry.epoch.0,
+                    is_complete,
+                })
+            };
+            slots.into_iter().filter_map(describe).collect::<Vec<_>>()
         };
-        slots.into_iter().filter_map(describe).collect::<Vec<_>>()
-    };
-    workers.call_all(list).await.into_iter().flatten().collect()
-}
+        self.call_all(list).await.into_iter().flatten().collect()
+    }
 
-pub async fn renew_bridge_epochs(workers: &Workers) {
-    workers.call_all(superseded::renew_bridge_epochs).await;
-}
+    pub async fn renew_bridge_epochs(&self) {
+        self.call_all(superseded::renew_bridge_epochs).await;
+    }
 
-/// `principal`, `user_stamp` and `epoch` are those of the superseded session.
-pub async fn find_successor(
-    workers: &Workers,
-    client_id: &str,
-    principal: Option<Box<str>>,
-    user_stamp: Option<u64>,
-    epoch: u64,
-) -> Successor {
-    let find = move |shard: &mut Shard, slot| {
-        let owner = records::identity(principal.clone(), None).with_user_stamp(user_stamp);
-        if shard.policy().is_from_time_of_deleted_user(&owner, epoch) {
-            return Successor::Unrelated;
-        }
-        successor_at(shard, slot, principal.as_deref())
-    };
-    workers.with_session(client_id, find).await.unwrap_or(Successor::Missing)
+    /// `principal`, `user_stamp` and `epoch` are those of the superseded session.
+    pub async fn find_successor(
+        &self,
+        client_id: &str,
+        principal: Option<Box<str>>,
+        user_stamp: Option<u64>,
+        epoch: u64,
+    ) -> Successor {
+        let find = move |shard: &mut Shard, slot| {
+            let owner = records::identity(principal.clone(), None).with_user_stamp(user_stamp);
+            if shard.policy().is_from_time_of_deleted_user(&owner, epoch) {
+                return Successor::Unrelated;
+            }
+            successor_at(shard, slot, principal.as_deref())
+        };
+        self.with_session(client_id, find).await.unwrap_or(Successor::Missing)
+    }
 }
 
 fn successor_at(shard: &Shard, slot: Slot, principal: Option<&str>) -> Successor {
@@ -97,93 +96,95 @@ fn successor_at(shard: &Shard, slot: Slot, principal: Option<&str>) -> Successor
     }
 }
 
-/// The next messages of a stored or superseded session, or none at its end. `None` if the session is moving, or the store fails.
-pub async fn read_queue(workers: &Workers, client_id: &str, after: u64) -> Option<Vec<Stored>> {
-    let read = move |shard: &mut Shard, slot| {
-        superseded::number_messages(shard, slot);
-        let entry = shard.sessions().at(slot)?;
-        if entry.is_moving() || superseded::has_leaving_jobs(shard, entry) {
+impl Workers {
+    /// The next messages of a stored or superseded session, or none at its end. `None` if the session is moving, or the store fails.
+    pub async fn read_queue(&self, client_id: &str, after: u64) -> Option<Vec<Stored>> {
+        let read = move |shard: &mut Shard, slot| {
+            superseded::number_messages(shard, slot);
+            let entry = shard.sessions().at(slot)?;
+            if entry.is_moving() || superseded::has_leaving_jobs(shard, entry) {
+                return None;
+            }
+            if let Some(place) = entry.sid().zip(shard.shared().store.clone()) {
+                return Some((Some(place), Vec::new()));
+            }
+            let clock = shard.shared().clock();
+            let (page, _) = entry.session.page(after, PAGE_MESSAGES, PAGE_BYTES);
+            let messages = page.into_iter().filter_map(|(meta, body)| {
+                let delivery = body?;
+                Some(Stored {
+                    seq: meta.seq,
+                    message: delivery.message.clone(),
+                    entry: records::to_entry(delivery, || clock),
+                })
+            });
+            Some((None, messages.collect()))
+        };
+        let (place, in_memory) = self.with_session(client_id, read).await??;
+        let Some((sid, store)) = place else { return Some(in_memory) };
+        if after == 0 && !(self.commit().await && store.flush().await.is_ok()) {
             return None;
         }
-        if let Some(place) = entry.sid().zip(shard.shared().store.clone()) {
-            return Some((Some(place), Vec::new()));
+        let mut page = store.fetch(sid, after, PAGE_MESSAGES, PAGE_BYTES).await.ok()?;
+        for stored in &mut page {
+            stored.entry.body = Body::Inline(stored.message.clone());
         }
-        let clock = shard.shared().clock();
-        let (page, _) = entry.session.page(after, PAGE_MESSAGES, PAGE_BYTES);
-        let messages = page.into_iter().filter_map(|(meta, body)| {
-            let delivery = body?;
-            Some(Stored {
-                seq: meta.seq,
-                message: delivery.message.clone(),
-                entry: records::to_entry(delivery, || clock),
-            })
-        });
-        Some((None, messages.collect()))
-    };
-    let (place, in_memory) = workers.with_session(client_id, read).await??;
-    let Some((sid, store)) = place else { return Some(in_memory) };
-    if after == 0 && !(workers.commit().await && store.flush().await.is_ok()) {
-        return None;
+        Some(page)
     }
-    let mut page = store.fetch(sid, after, PAGE_MESSAGES, PAGE_BYTES).await.ok()?;
-    for stored in &mut page {
-        stored.entry.body = Body::Inline(stored.message.clone());
-    }
-    Some(page)
-}
 
-/// The messages that a session has already, because both sessions may be copies of one.
-pub async fn queued_message_ids(workers: &Workers, client_id: &str) -> Option<HashSet<MessageId>> {
-    let in_memory = |entry: &Entry, _: &_| {
-        entry.sid().is_none().then(|| undelivered(&entry.session).map(|delivery| delivery.message.id).collect())
-    };
-    if let Some(ids) = workers.with_entry(client_id, in_memory).await? {
-        return Some(ids);
-    }
-    let mut ids = HashSet::default();
-    let mut after = 0;
-    loop {
-        let page = read_queue(workers, client_id, after).await?;
-        let Some(last) = page.last() else { return Some(ids) };
-        after = last.seq;
-        ids.extend(page.iter().map(|stored| stored.message.id));
-    }
-}
-
-/// Returns the `seq` of the messages that match no subscription yet, once the store has committed the others.
-pub async fn merge_into(
-    workers: &Workers,
-    client_id: &str,
-    principal: Option<Box<str>>,
-    messages: Vec<Stored>,
-) -> Option<Vec<u64>> {
-    let count = messages.len();
-    let merge = move |shard: &mut Shard, slot| {
-        let is_open = shard.store_refusal().is_none() && shard.service().is_serving();
-        if !is_open || successor_at(shard, slot, principal.as_deref()) != Successor::Present {
-            return None;
+    /// The messages that a session has already, because both sessions may be copies of one.
+    pub async fn queued_message_ids(&self, client_id: &str) -> Option<HashSet<MessageId>> {
+        let in_memory = |entry: &Entry, _: &_| {
+            entry.sid().is_none().then(|| entry.session.undelivered().map(|delivery| delivery.message.id).collect())
+        };
+        if let Some(ids) = self.with_entry(client_id, in_memory).await? {
+            return Some(ids);
         }
-        let unmatched = superseded::merge(shard, slot, messages)?;
-        Some((unmatched, shard.shared().store.is_some().then(|| shard.when_committed())))
-    };
-    let (unmatched, committed) = workers.with_session(client_id, merge).await??;
-    if unmatched.len() < count {
-        super::export::count_unrecorded_move(workers);
+        let mut ids = HashSet::default();
+        let mut after = 0;
+        loop {
+            let page = self.read_queue(client_id, after).await?;
+            let Some(last) = page.last() else { return Some(ids) };
+            after = last.seq;
+            ids.extend(page.iter().map(|stored| stored.message.id));
+        }
     }
-    match committed {
-        Some(committed) => (committed.await == Ok(true)).then_some(unmatched),
-        None => Some(unmatched),
+
+    /// Returns the `seq` of the messages that match no subscription yet, once the store has committed the others.
+    pub async fn merge_into(
+        &self,
+        client_id: &str,
+        principal: Option<Box<str>>,
+        messages: Vec<Stored>,
+    ) -> Option<Vec<u64>> {
+        let count = messages.len();
+        let merge = move |shard: &mut Shard, slot| {
+            let is_open = shard.store_refusal().is_none() && shard.service().is_serving();
+            if !is_open || successor_at(shard, slot, principal.as_deref()) != Successor::Present {
+                return None;
+            }
+            let unmatched = superseded::merge(shard, slot, messages)?;
+            Some((unmatched, shard.shared().store.is_some().then(|| shard.when_committed())))
+        };
+        let (unmatched, committed) = self.with_session(client_id, merge).await??;
+        if unmatched.len() < count {
+            super::export::count_unrecorded_move(self);
+        }
+        match committed {
+            Some(committed) => (committed.await == Ok(true)).then_some(unmatched),
+            None => Some(unmatched),
+        }
     }
-}
 
-/// Removes the messages that the later session has taken. `seqs` is sorted.
-pub async fn remove_merged(workers: &Workers, session: &SupersededSession, seqs: Vec<u64>) -> Option<()> {
-    change_unless_moved(workers, session, move |shard, slot| superseded::remove_merged(shard, slot, &seqs)).await
-}
+    /// Removes the messages that the later session has taken. `seqs` is sorted.
+    pub async fn remove_merged(&self, session: &SupersededSession, seqs: Vec<u64>) -> Option<()> {
+        change_unless_moved(self, session, move |shard, slot| superseded::remove_merged(shard, slot, &seqs)).await
+    }
 
-/// `is_dropped` says that no session has taken its messages.
-pub async fn delete_superseded(workers: &Workers, session: &SupersededSession, is_dropped: bool) -> Option<()> {
-    change_unless_moved(workers, session, move |shard, slot| shard.drop_superseded(slot, is_dropped)).await
+    /// `is_dropped` says that no session has taken its messages.
+    pub async fn delete_superseded(&self, session: &SupersededSession, is_dropped: bool) -> Option<()> {
+        change_unless_moved(self, session, move |shard, slot| shard.drop_superseded(slot, is_dropped)).await
+    }
 }
 
 async fn change_unless_moved(

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use brokerd_access::auth::split_client_id;
 use brokerd_config::TenantRoots;
 use mqtt::Message;
-use mqtt::internal::tenant_of;
+use mqtt::publisher::tenant_of;
 
 use crate::worker::mailbox::Mail;
 use crate::worker::shard::Shard;
@@ -36,7 +36,7 @@ pub(super) fn forget_events(workers: &Workers, tenant: &str) {
         mailbox.post(Mail::Call(Box::new(move |shard: &mut Shard| {
             shard.log().connection_log.forget_tenant(&tenant);
             let Some(traces) = traces else { return };
-            let roots = shard.policy().extensions().tenant_roots();
+            let roots = shard.policy().listeners().tenant_roots();
             let is_own_client = |id: &str| split_client_id(id).is_some_and(|(named, _)| *named == *tenant);
             traces.forget(is_own_client, |topic| roots.tenant_of(topic) == Some(&*tenant));
         })));

@@ -52,34 +52,36 @@ fn count_page(shard: &Shard, place: u32, live_origins: &[u64], counts: &mut Coun
             let (messages, size) = entry.session.held();
             // A session from before the mountpoints may collect the messages of other tenants.
             let is_outdated = entry.identity.mountpoint().is_none()
-                && shard.policy().extensions().mounts_all_clients_of(entry.identity.tenant());
+                && shard.policy().listeners().mount_all_clients_of(entry.identity.tenant());
             let bytes = if is_outdated { 0 } else { (size + messages * Message::OVERHEAD) as u64 };
             add(counts, entry.identity.tenant(), Holdings { sessions: 1, bytes });
         }
     })
 }
 
-/// Says whether the listeners can have clients of two tenants. Only then does a tenant get no more than its share of a pool.
-pub fn set_has_neighbours(workers: &Workers, has_neighbours: bool) {
-    workers.tenants.has_neighbours.store(has_neighbours, Relaxed);
-}
-
-/// Changes the limits of one tenant. `None` gives it the default limits.
-pub fn set_tenant_limits(workers: &Workers, tenant: &str, limits: Option<config::TenantLimits>) {
-    workers.tenants.set_limits(tenant, limits);
-}
-
-/// Refuses the clients of these tenants, whose data is being deleted.
-pub fn set_deleted_tenants(workers: &Workers, names: BTreeSet<String>) {
-    // The logs have the refusals during a deletion, so they are cleared at its end.
-    for tenant in workers.tenants.set_deleted(names) {
-        tenant_data::forget_events(workers, &tenant);
+impl Workers {
+    /// Says whether the listeners can have clients of two tenants. Only then does a tenant get no more than its share of a pool.
+    pub fn set_has_neighbours(&self, has_neighbours: bool) {
+        self.tenants.has_neighbours.store(has_neighbours, Relaxed);
     }
-}
 
-/// Ends the sessions from before the tenants had their own client ids or topics. Call this before their clients can return.
-pub async fn retire_unreachable_sessions(workers: &Workers) {
-    workers.close_connections_paged(superseded::retire_page).await;
+    /// Changes the limits of one tenant. `None` gives it the default limits.
+    pub fn set_tenant_limits(&self, tenant: &str, limits: Option<config::TenantLimits>) {
+        self.tenants.set_limits(tenant, limits);
+    }
+
+    /// Refuses the clients of these tenants, whose data is being deleted.
+    pub fn set_deleted_tenants(&self, names: BTreeSet<String>) {
+        // The logs have the refusals during a deletion, so they are cleared at its end.
+        for tenant in self.tenants.set_deleted(names) {
+            tenant_data::forget_events(self, &tenant);
+        }
+    }
+
+    /// Ends the sessions from before the tenants had their own client ids or topics. Call this before their clients can return.
+    pub async fn retire_unreachable_sessions(&self) {
+        self.close_connections_paged(superseded::retire_page).await;
+    }
 }
 
 /// The client of a stored session, with its tenant and its mountpoint.
@@ -89,39 +91,39 @@ pub fn session_owner(mut record: SessionRecord) -> Identity {
     records::identity(record.principal, record.ip).with_stored_tenant(tenant.as_deref())
 }
 
-/// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.
-pub async fn set_live_peers<'a>(workers: &Workers, names: impl Iterator<Item = &'a str>) {
-    let origins: Vec<u64> = names.map(delayed_message_origin).collect();
-    if *workers.tenants.live_origins.read() != origins {
-        *workers.tenants.live_origins.write() = origins;
-        *workers.tenant_count.lock().await = None;
-    }
-}
-
-/// Completes with the clients that wait for an answer of the other nodes.
-pub async fn take_connection_questions(workers: &Workers) -> Vec<ConnectionQuestion> {
-    workers.tenants.questions.take().await
-}
-
-/// The number of offline sessions without a tenant, and the id of one.
-pub async fn sessions_without_tenant(workers: &Workers) -> Option<(usize, Arc<str>)> {
-    let find = |shard: &mut Shard| {
-        let is_without = |entry: &Entry| {
-            entry.conn.is_none() && !entry.identity.principal.is_bridge() && entry.identity.tenant().is_empty()
-        };
-        let slots = shard.sessions().slots_where(is_without);
-        Some((slots.len(), shard.sessions().client_id(*slots.first()?)))
-    };
-    workers.call_all(find).await.into_iter().flatten().reduce(|(count, id), (more, _)| (count + more, id))
-}
-
-/// The connections of a tenant on this node.
-#[must_use]
-pub fn tenant_connections(workers: &Workers, tenant: &str) -> u64 {
-    workers.tenants.usage_of(tenant, 0).connections
-}
-
 impl Workers {
+    /// With a shared store, a node that returns holds its delayed messages again, beside the node that has taken them over.
+    pub async fn set_live_peers<'a>(&self, names: impl Iterator<Item = &'a str>) {
+        let origins: Vec<u64> = names.map(delayed_message_origin).collect();
+        if *self.tenants.live_origins.read() != origins {
+            *self.tenants.live_origins.write() = origins;
+            *self.tenant_count.lock().await = None;
+        }
+    }
+
+    /// Completes with the clients that wait for an answer of the other nodes.
+    pub async fn take_connection_questions(&self) -> Vec<ConnectionQuestion> {
+        self.tenants.questions.take().await
+    }
+
+    /// The number of offline sessions without a tenant, and the id of one.
+    pub async fn sessions_without_tenant(&self) -> Option<(usize, Arc<str>)> {
+        let find = |shard: &mut Shard| {
+            let is_without = |entry: &Entry| {
+                entry.conn.is_none() && !entry.identity.principal.is_bridge() && entry.identity.tenant().is_empty()
+            };
+            let slots = shard.sessions().slots_where(is_without);
+            Some((slots.len(), shard.sessions().client_id(*slots.first()?)))
+        };
+        self.call_all(find).await.into_iter().flatten().reduce(|(count, id), (more, _)| (count + more, id))
+    }
+
+    /// The connections of a tenant on this node.
+    #[must_use]
+    pub fn tenant_connections(&self, tenant: &str) -> u64 {
+        self.tenants.usage_of(tenant, 0).connections
+    }
+
     /// Applies the limits of a new or reloaded configuration.
     pub fn configure_tenants(&self, settings: &config::Tenants) {
         self.tenants.configure(settings);

@@ -1,7 +1,8 @@
 //! Data for the management API.
 
-pub use crate::compat::in_worker_manage_view::*;
 use std::sync::Arc;
+
+use crate::worker::sessions::end_cause::EndCause;
 
 /// A row of `brokerctl clients`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,6 +42,10 @@ pub struct ClientView {
     pub kept: &'static str,
     /// Seconds until the session expires. `None` while the client is connected, or if the session never expires.
     pub expires_in: Option<u64>,
+    /// Empty without a tenant.
+    pub tenant: String,
+    /// Why its last connection has ended.
+    pub end_cause: Option<EndCause>,
 }
 
 /// A row of `brokerctl subscriptions`.

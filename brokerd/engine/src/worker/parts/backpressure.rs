@@ -323,7 +323,7 @@ mod tests {
     use crate::worker::parts::testing;
 
     const READER: SessionHandle = SessionHandle { slot: Slot(0), incarnation: 1 };
-    const TICKET: Ticket = Ticket { worker: 0, token: 7 };
+    const TICKET: Ticket = Ticket::new(0, 7);
 
     const fn queue(messages: usize, delivered: u64) -> QueueState {
         QueueState { messages, bytes: 0, delivered, owed: 0 }

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::internal::Shares;
+use brokerd_base::Shares;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Time, topic};
@@ -81,7 +81,7 @@ impl DelayedMessage {
     /// The output of a rule has no identity, and names its tenant itself.
     pub(crate) fn tenant(&self) -> &str {
         match self.identity.tenant() {
-            "" => mqtt::internal::tenant_of(&self.message),
+            "" => mqtt::publisher::tenant_of(&self.message),
             tenant => tenant,
         }
     }

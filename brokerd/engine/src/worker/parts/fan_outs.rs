@@ -10,7 +10,7 @@ use brokerd_base::router::{OnDelivered, Subscriber};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
 use platform::simulation::Machine;
-use store::internal::FAN_OUT_END;
+use store::FAN_OUT_END;
 
 use crate::worker::sessions::table::Slot;
 

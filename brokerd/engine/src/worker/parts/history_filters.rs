@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use brokerd_base::internal::only_history_filter;
-use brokerd_base::router::{Forward, Index, Subscriber};
+use brokerd_base::router::{Forward, Index, Subscriber, only_history_filter};
 use mqtt::Qos;
 use parking_lot::RwLock;
 use platform::hash::HashMap;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use brokerd_base::internal::Shares;
-use mqtt::internal::tenant_of;
+use brokerd_base::Shares;
+use mqtt::publisher::tenant_of;
 use platform::hash::HashMap;
 use store::Stored;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::{ANY_FULL_STORE_FILTER, full_store_filter};
+use brokerd_base::router::{ANY_FULL_STORE_FILTER, full_store_filter};
 use mqtt::topic;
 use platform::hash::HashMap;
 

@@ -5,7 +5,7 @@
 
 use mqtt::Message;
 use mqtt::codec::{Property, properties};
-use mqtt::internal::with_owner;
+use mqtt::publisher::with_owner;
 
 /// A stored format.
 const MARK: &str = ":rule";

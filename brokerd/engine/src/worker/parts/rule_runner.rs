@@ -4,13 +4,12 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::ClientEvent;
 use brokerd_base::router::derived_key;
 use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
-use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, ReasonCode, Receipt, Time, codec};
 use rules::{
@@ -177,7 +176,7 @@ impl RuleRunner {
             }
             Destination::Console => active.stats[rule].note_failed_action(self.worker),
             _ => {
-                self.counters.count(Counter::RulesOutputs);
+                self.counters.inc(Counter::RulesOutputs);
                 return Some(output);
             }
         }
@@ -196,8 +195,8 @@ impl RuleRunner {
         let limits = rule_limits(decode);
         let mut observe = |place: usize, verdict: Verdict<'_>| {
             let rule = active.set.rules()[place].id();
-            self.counters.count(Counter::RulesMatched);
-            self.counters.count_many(Counter::RulesFailed, matches!(verdict, Verdict::Failed(_)).into());
+            self.counters.inc(Counter::RulesMatched);
+            self.counters.add(Counter::RulesFailed, matches!(verdict, Verdict::Failed(_)).into());
             if active.stats[place].note(self.worker, verdict, input.topic(), now)
                 && let Verdict::Failed(failure) = verdict
             {
@@ -214,8 +213,8 @@ impl RuleRunner {
             rejected_by.is_some(),
         );
         if is_rejected {
-            self.counters.count(Counter::MessagesDropped);
-            self.counters.count(Counter::DroppedRejected);
+            self.counters.inc(Counter::MessagesDropped);
+            self.counters.inc(Counter::DroppedRejected);
         }
         let key = || input.publisher().map(|client| derived_key(client.client_id));
         (
@@ -251,7 +250,7 @@ impl RuleRunner {
     }
 
     pub(crate) fn count_failed(&self, active: &ActiveRules, rule: usize) {
-        self.counters.count(Counter::RulesOutputsDropped);
+        self.counters.inc(Counter::RulesOutputsDropped);
         active.stats[rule].note_failed_action(self.worker);
     }
 }
@@ -281,8 +280,7 @@ impl ClientScope for ScopeOf<'_> {
 }
 
 fn details_of<'s>(scope: Option<&'s ScopeOf<'_>>) -> Details<'s> {
-    let mut details = Details::default();
-    details.scope = scope.map(|scope| scope as &dyn ClientScope);
+    let details = Details { scope: scope.map(|scope| scope as &dyn ClientScope), ..Details::default() };
     details
 }
 
@@ -383,6 +381,6 @@ mod tests {
         let (ruled, steps) =
             runner.run(&Sessions::default(), (&message, "in/1", None), Sender::Operator, &limits, Time(0));
         let topics: Vec<_> = ruled.unwrap().outputs.iter().map(|output| output.message.topic().to_owned()).collect();
-        assert_eq!((topics, steps > 0, counters.value(Counter::RulesMatched)), (vec!["out".to_owned()], true, 1));
+        assert_eq!((topics, steps > 0, counters.get(Counter::RulesMatched)), (vec!["out".to_owned()], true, 1));
     }
 }

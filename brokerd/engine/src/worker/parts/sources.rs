@@ -42,7 +42,7 @@ pub(crate) struct PublishedWill {
 pub(crate) struct Progress {
     /// `first_unwritten_will` covers the messages that were refused before this time.
     pub(crate) checked_at: Instant,
-    /// See [`store::internal::first_unwritten_will`]. Unless it is 0, all other kinds of messages are written.
+    /// See [`store::Store::first_unwritten_will`]. Unless it is 0, all other kinds of messages are written.
     pub(crate) first_unwritten_will: u64,
     /// Peers have the messages that were refused before this time.
     pub(crate) copied_until: Option<Instant>,

@@ -33,7 +33,6 @@ impl From<DropReason> for DropCause {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Drops {
     pub(super) counts: [u64; NAMES.len()],
     /// Milliseconds since 1970.

@@ -5,7 +5,6 @@ use mqtt::session::Closing;
 
 /// Sessions store the numbers, so only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum EndCause {
     Normal = 1,
     WithWill,

@@ -97,17 +97,18 @@ impl Entry {
 
     /// Whether it only keeps messages for a later session.
     pub(crate) fn is_superseded(&self) -> bool {
-        store::internal::successor_id(self.session.client_id()).is_some()
+        store::successor_id(self.session.client_id()).is_some()
     }
 
     /// Whether no client can resume it, because it is from before the tenants had their own client ids or topics.
     pub(crate) fn is_unreachable(&self, policy: &Policy) -> bool {
-        let (settings, tenant) = (policy.extensions(), self.identity.tenant());
+        let tenant = self.identity.tenant();
         let needs_separate_id = || !tenant.is_empty() || split_client_id(self.session.client_id()).is_some();
         let has_old_id =
-            settings.tenants.separate_client_ids && !self.identity.has_separate_id() && needs_separate_id();
-        let has_old_topics =
-            !tenant.is_empty() && self.identity.mountpoint().is_none() && settings.mounts_all_clients_of(tenant);
+            policy.tenants().separate_client_ids && !self.identity.has_separate_id() && needs_separate_id();
+        let has_old_topics = !tenant.is_empty()
+            && self.identity.mountpoint().is_none()
+            && policy.listeners().mount_all_clients_of(tenant);
         (has_old_id || has_old_topics) && !self.is_superseded()
     }
 

@@ -66,7 +66,6 @@ const MAX_TOPIC_BYTES: usize = 200;
 
 /// A recent refusal of a client, with its repetitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RefusedRequest {
     /// The last time, in milliseconds since 1970.
     pub at: u64,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use brokerd_base::internal::Shares;
+use brokerd_base::Shares;
 use tokio::sync::Notify;
 
 use crate::worker::sessions::table::SessionHandle;

@@ -135,7 +135,7 @@ impl Sessions {
         let Some(entry) = self.entries.get_mut(slot.0 as usize) else { return };
         self.by_id.remove(entry.session.client_id(), slot);
         self.by_id.insert(&client_id, slot);
-        mqtt::session::internal::rename(&mut entry.session, client_id);
+        entry.session.rename(client_id);
     }
 
     pub(crate) fn remove(&mut self, slot: Slot) {

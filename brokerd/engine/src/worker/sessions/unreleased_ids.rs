@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 
 use mqtt::PacketId;
 use mqtt::session::Session;
-use mqtt::session::internal::{archived_ids, mark_archived, restore_digests, unreleased_digests};
 use store::SessionRecord;
 
 use crate::worker::sessions::record_lists::{ARCHIVED_IDS, DIGESTS};
@@ -26,16 +25,16 @@ impl UnreleasedIds {
     }
 
     pub(crate) fn restore(&self, session: &mut Session) {
-        mark_archived(session, &self.archived);
-        restore_digests(session, &self.digests);
+        session.mark_archived(&self.archived);
+        session.restore_digests(&self.digests);
     }
 }
 
 pub(crate) fn add_to(record: &mut SessionRecord, session: &Session) {
-    ARCHIVED_IDS.add_ids_to(record, archived_ids(session));
+    ARCHIVED_IDS.add_ids_to(record, session.archived_ids());
     // The digests of a connected client would be outdated at once.
     if record.detached_at.is_some() {
-        let texts: Vec<_> = unreleased_digests(session).map(|(id, digest)| (id.get(), digest.to_string())).collect();
+        let texts: Vec<_> = session.unreleased_digests().map(|(id, digest)| (id.get(), digest.to_string())).collect();
         DIGESTS.add_to(record, texts.iter().map(|(id, text)| (u32::from(*id), text.as_str())));
     }
 }

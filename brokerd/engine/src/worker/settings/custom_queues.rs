@@ -8,7 +8,7 @@ use brokerd_access::auth::Identity;
 use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
 use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
 use parking_lot::Mutex;
-use store::internal::successor_id;
+use store::successor_id;
 
 use crate::worker::sessions::message_history::SESSION_PREFIX;
 
@@ -21,7 +21,6 @@ pub const DEAD_LETTERS: &str = "/rejected";
 pub const BRIDGE_NOTES: &str = "$bridge/notes/";
 /// Tells a bridge of this broker that only this message is refused, because it cannot be retained. 0x97 would make the
 /// bridge wait, with all later messages.
-#[doc(hidden)]
 pub const RETAINED_LIMIT_FOR_BRIDGES: mqtt::ReasonCode = mqtt::ReasonCode::UnspecifiedError;
 
 #[derive(Clone, Debug)]

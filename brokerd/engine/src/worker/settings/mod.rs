@@ -85,7 +85,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         max_partial_bytes: mqtt.max_partial_bytes,
         connect_timeout: mqtt.connect_timeout,
         dedup_window: DEDUP_WINDOW,
-        offline_time: config.cluster.away_time,
+        offline_time: config.cluster.offline_time,
         adoption_wait: u64::try_from((config.cluster.down_after + ADOPTION_TIME).as_millis()).unwrap_or(u64::MAX),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
@@ -95,6 +95,9 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
             _ => u64::try_from(persistence.write_delay.as_millis()).unwrap_or(u64::MAX),
         },
         presence: mqtt.presence,
+        sys_client_events: config.sys.client_events,
+        max_retained_payload: persistence.max_retained_payload,
+        connection_log_bytes: config.node.connection_log_bytes,
         deny_action: mqtt.deny_action,
         custom_queues,
         publisher_filters: (config.bridges.iter().filter(|bridge| bridge.target != config::Target::Mqtt))
@@ -118,6 +121,10 @@ pub(crate) struct Settings {
     /// For all workers together.
     pub(crate) max_partial_bytes: usize,
     pub(crate) connect_timeout: Duration,
+    pub(crate) sys_client_events: bool,
+    /// 0 is no limit.
+    pub(crate) max_retained_payload: usize,
+    pub(crate) connection_log_bytes: usize,
     /// How long duplicates are filtered after a session has arrived.
     pub(crate) dedup_window: Duration,
     /// How long a moved session waits for the messages of an unreachable node.

@@ -4,12 +4,10 @@
 
 use std::sync::Weak;
 
-use brokerd_base::metrics::Span;
+use brokerd_base::metrics::{Counter, Span};
 use brokerd_base::router::{Outcome, Ticket};
-use counters::internal::Counter;
 use mqtt::packet::AckKind;
 use mqtt::session::Closing;
-use mqtt::session::internal::has_undecided_stored_id;
 use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
@@ -27,7 +25,7 @@ impl Shard {
             self.submit();
         }
         self.journal.moves.release_receipts();
-        self.journal.is_store_nearly_full = self.shared.store.as_deref().is_some_and(store::internal::is_nearly_full);
+        self.journal.is_store_nearly_full = self.shared.store.as_deref().is_some_and(store::Store::is_nearly_full);
         while let Some(PendingResult { number, failure, .. }) = self.journal.moves.pop_result() {
             self.journal.has_failed = failure.is_some();
             self.journal.delay.write_ends(number, self.turn.now);
@@ -216,7 +214,7 @@ impl Shard {
         }));
         for session in waiting {
             if self.sessions.get(session).is_some_and(|entry| entry.conn.is_some()) {
-                self.counters.count(Counter::StoreLate);
+                self.counters.inc(Counter::StoreLate);
                 self.close(session.slot, Closing::Server(ReasonCode::ImplementationSpecificError));
             }
         }
@@ -232,7 +230,7 @@ impl Shard {
 fn refuse_early(shard: &mut Shard, wait: Ticket) {
     let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
     let Some(entry) = shard.sessions.get(session) else { return };
-    if has_undecided_stored_id(&entry.session)
+    if entry.session.has_undecided_stored_id()
         && let Some(ConfirmWaiter::Routed { token, ids, .. }) = shard.turn.cancel_wait(ticket)
     {
         refusals::report_late_refusal(shard, session, ids);

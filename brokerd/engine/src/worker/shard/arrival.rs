@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Deletion, Epoch, MovingPage, Service, Unfetched};
 use brokerd_base::router::{LogEntry, NodeTag, OnDelivered, Outcome, Subscriber};
 use brokerd_base::time::Reading;
-use counters::internal::Counter;
 use mqtt::session::{Delivery, Session};
 use mqtt::{MessageId, ReasonCode};
 use store::{Op, Sid};
@@ -126,7 +126,7 @@ impl Shard {
         let (source, settings) = (self.arrivals.gaps().for_node(node)?, &self.shared.settings);
         let expired =
             source.sweep(settings.offline_time.max(settings.dedup_window), |it| self.sessions.get(it).is_some());
-        self.counters.count_many(Counter::DuplicateFilterFull, source.take_overflow_count());
+        self.counters.add(Counter::DuplicateFilterFull, source.take_overflow_count());
         if let Some(before) = filled_before {
             source.forget_filled(before).all().for_each(|id| self.arrivals.record_received(id));
         }
@@ -190,7 +190,7 @@ impl Shard {
     /// Completes a transfer. If another node owns the session by now, its messages keep their numbers, because that
     /// node requests them by number.
     pub(crate) fn complete_transfer(&mut self, session: SessionHandle) {
-        self.counters.count(Counter::SessionFollowed);
+        self.counters.inc(Counter::SessionFollowed);
         let Some(entry) = self.sessions.get_mut(session).filter(|entry| !entry.is_departing) else { return };
         if entry.sid().is_none() {
             entry.session.unnumber();
@@ -215,7 +215,7 @@ impl Shard {
         if deletion == Deletion::Refused {
             return self.discard_duplicate_session(session.slot);
         }
-        self.counters.count(Counter::SessionFollowed);
+        self.counters.inc(Counter::SessionFollowed);
         self.confirm_ownership(session.slot);
     }
 
@@ -241,7 +241,7 @@ impl Shard {
     /// Records that `node` still has messages for a session of this node, after number `after`.
     pub(crate) fn expect_late_messages(&mut self, client_id: &Arc<str>, node: Arc<str>, after: u64) {
         if !self.takeovers.late_message_sources_mut().insert(client_id, node, after) {
-            self.counters.count(Counter::LateMessagesMissed);
+            self.counters.inc(Counter::LateMessagesMissed);
             let limit = format!("a worker fetches late messages for at most {MAX_SESSIONS} sessions");
             self.log().node_limit("moved sessions that wait for their previous node", &limit);
         }

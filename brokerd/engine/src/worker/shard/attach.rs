@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, LoginStatus};
+use brokerd_base::metrics::Counter;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::{Claim, Epoch, Owned};
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::session::{Closing, Negotiated, Will};
 use mqtt::{ReasonCode, codec};
 use store::{Sid, State};
@@ -36,7 +36,7 @@ impl Shard {
         self.authorizer.policy().renew_client_rules(&negotiated.client_id, &mut identity);
         let existing = self.sessions.find(&negotiated.client_id);
         if existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch) {
-            self.counters.count(Counter::SessionDiscarded);
+            self.counters.inc(Counter::SessionDiscarded);
             return None;
         }
         // CONNACK confirms that the session exists, or that the old one is gone. It waits for all changes of its turn,
@@ -63,7 +63,7 @@ impl Shard {
         let now = wall_millis();
         let slot = match resumed {
             Some(slot) => {
-                self.counters.count(Counter::SessionResumed);
+                self.counters.inc(Counter::SessionResumed);
                 self.log().session_state(slot, "a client resumes its session");
                 slot
             }
@@ -121,7 +121,7 @@ impl Shard {
         }
         clean_wills::store_at_connect(self, slot);
         for metric in [Counter::ConnackSent, Counter::PacketsSent, Counter::ClientConnected] {
-            self.counters.count(metric);
+            self.counters.inc(metric);
         }
         self.save_session(slot);
         self.arm_timer(slot);
@@ -163,7 +163,7 @@ impl Shard {
             return Some((ReasonCode::NotAuthorized, Some(objection)));
         }
         if self.shared.overload.sheds(Step::NewClients) && self.sessions.find(client_id).is_none() {
-            self.counters.count(Counter::ClientsShed);
+            self.counters.inc(Counter::ClientsShed);
             return Some((ReasonCode::ServerBusy, None));
         }
         None
@@ -222,7 +222,7 @@ impl Shard {
     ) -> bool {
         let is_status = |will: &mut Will| is_bridge_status(identity.own_topic(will.message.topic()));
         let Some(will) = negotiated.will.take_if(is_status) else { return false };
-        self.counters.count(Counter::WillsDropped);
+        self.counters.inc(Counter::WillsDropped);
         let caller = ClientInfo::new(connected, &negotiated.client_id, negotiated.username.as_deref());
         let reason = format_args!("only the broker can publish to `{}`", will.message.topic()).to_string();
         self.log().log_refusal("dropped the will of a bridge", caller, &reason);

@@ -2,7 +2,7 @@
 //! that client stay unread, so its session has nothing to undo.
 
 use brokerd_access::auth::{Action, AuthzQuery, Credentials, DecisionCache, QueryResults, Verdict};
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::Qos;
 use mqtt::packet::{Packet, Publish};
 
@@ -102,14 +102,14 @@ impl Shard {
     }
 
     pub(super) fn query_sources(&self, client: Credentials, questions: Vec<AuthzQuery>, purpose: QueryPurpose) {
-        self.counters.count_many(Counter::AuthorizationAsked, questions.len() as u64);
+        self.counters.add(Counter::AuthorizationAsked, questions.len() as u64);
         let policy = self.authorizer.policy().clone();
         self.spawn(async move { Command::AuthzAnswered(purpose, policy.ask(client.into(), questions).await) });
     }
 
     pub(super) fn handle_authz_answers(&mut self, purpose: QueryPurpose, answers: QueryResults) {
         self.begin_turn();
-        self.counters.count_many(Counter::AuthorizationErrors, answers.errors() as u64);
+        self.counters.add(Counter::AuthorizationErrors, answers.errors() as u64);
         let (are_outdated, now) = (answers.are_outdated(), self.turn.now);
         match purpose {
             QueryPurpose::Packet(asker, then) => {

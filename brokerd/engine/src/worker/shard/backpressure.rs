@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Mailboxes, Matches, Outcome, PeerSet, Subscriber, Ticket, full_queue_filter};
-use counters::internal::Counter;
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
 use crate::worker::parts::backpressure::{FlowChange, QueueState};
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::Shard;
-use crate::worker::shard::queue_shares;
+use crate::worker::shard::{Shard, queue_shares};
 
 impl Shard {
     /// Returns the receivers for which the publisher must wait, by worker and slot.
@@ -25,7 +24,7 @@ impl Shard {
     /// Makes a publication wait for these sessions. Sessions that have caught up meanwhile confirm at once.
     pub(super) fn wait_for_receivers(&self, held: &[(u16, Slot)], ticket: Option<Ticket>) {
         let Some(ticket) = ticket else { return };
-        self.counters.count(Counter::PublishersWaited);
+        self.counters.inc(Counter::PublishersWaited);
         let confirmed = self.backpressure.wait_for(held, ticket);
         if !confirmed.is_empty() {
             self.shared.mailboxes.settled(ticket.worker, confirmed);
@@ -171,8 +170,8 @@ impl Shard {
         let is_refused = !matches.local.iter().all(is_own) || !matches.remote.intersection(self.turn.up).is_empty();
         self.turn.matches = matches;
         if is_refused {
-            self.counters.count(Counter::MessagesDropped);
-            self.counters.count(Counter::QueueRefused);
+            self.counters.inc(Counter::MessagesDropped);
+            self.counters.inc(Counter::QueueRefused);
         }
         is_refused
     }

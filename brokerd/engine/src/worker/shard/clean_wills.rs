@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Service, stored_will_id, will_id};
-use counters::internal::Counter;
 use store::{Delayed, Op, State, Store, Survives};
 
 use crate::worker::journal::records;
@@ -80,7 +80,7 @@ pub(super) fn store_at_connect(shard: &mut Shard, slot: Slot) {
         may_write && (is_alone || shard.store_refusal().is_none()) && store_row(shard, row)
     });
     if is_alone && !is_stored {
-        shard.counters.count(Counter::OverflowUnprotected);
+        shard.counters.inc(Counter::OverflowUnprotected);
     }
     match (is_replicated, is_stored) {
         (true, true) => shard.clean_will_rows.record_stored(will),

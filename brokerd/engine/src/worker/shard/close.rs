@@ -1,9 +1,9 @@
 //! Closes connections and ends sessions. Never waits for a client.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Epoch;
 use brokerd_base::router::OnDelivered;
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::session::{Closing, Due, Granted, Negotiated};
 use mqtt::{ReasonCode, Version, codec};
 
@@ -39,8 +39,8 @@ impl Shard {
             Closing::Normal | Closing::WithWill | Closing::Redirected | Closing::Lost => None,
         };
         if let Some(Refusal { reason, text, .. }) = said.filter(|_| gets_disconnect) {
-            self.counters.count(Counter::DisconnectSent);
-            self.counters.count(Counter::PacketsSent);
+            self.counters.inc(Counter::DisconnectSent);
+            self.counters.inc(Counter::PacketsSent);
             self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::disconnect(&mut out.wire, Version::V5, reason, Some(&text), limit);
@@ -77,7 +77,7 @@ impl Shard {
         if closing != Closing::Normal && entry.session.will().is_some() {
             entry.identity.note_chain(|| cert_chain(&conn.connected, &conn.transport));
         }
-        self.counters.count_many(Counter::ClosedWhileRateLimited, conn.is_rate_limited.into());
+        self.counters.add(Counter::ClosedWhileRateLimited, conn.is_rate_limited.into());
         conn.transport.close();
         conn.abandon_output(0, &mut entry.session);
         self.members.unsent.set(entry.handle(slot), entry.session.unsent_ids());
@@ -97,7 +97,7 @@ impl Shard {
         let will = entry.session.detach(closing, now).map(|message| DueWill::new(entry, message));
         let will_is_deleted = had_will && will.is_none() && entry.session.will().is_none();
         let is_over = entry.session.expiry() == 0;
-        self.counters.count(Counter::ClientDisconnected);
+        self.counters.inc(Counter::ClientDisconnected);
         if !entry.is_bridge() {
             self.shared.connected.remove();
         }
@@ -184,7 +184,7 @@ impl Shard {
         self.unindex_all(slot, &of_others, gone);
         self.sessions.remove(slot);
         self.offline.remove(slot);
-        self.counters.count(why);
+        self.counters.inc(why);
         if let Some(jobs) = jobs {
             handover::send(self, jobs);
         }
@@ -221,8 +221,8 @@ impl Shard {
             Counter::SessionEvicted => "the node has too many offline sessions, or too little memory",
             _ => "its user was deleted",
         };
-        self.counters.count_many(Counter::DeliveryDropped, dropped);
-        self.counters.count_many(Counter::DroppedSessionEnded, dropped);
+        self.counters.add(Counter::DeliveryDropped, dropped);
+        self.counters.add(Counter::DroppedSessionEnded, dropped);
         self.log().ended_with_messages(slot, dropped, reason);
     }
 
@@ -247,7 +247,7 @@ impl Shard {
                 // Its client was never connected to this node.
                 let is_adopted =
                     will.is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
-                self.counters.count_many(Counter::WillsSent, is_adopted.into());
+                self.counters.add(Counter::WillsSent, is_adopted.into());
                 let is_saved_later = sources::keep_in_record(self, slot, &will);
                 self.send_own_will(will);
                 if !is_saved_later {
@@ -270,7 +270,7 @@ impl Shard {
     pub(super) fn prepare_existing_session(&mut self, slot: Slot, clean_start: bool) -> Option<Slot> {
         let entry = self.sessions.at(slot)?;
         if entry.conn.is_some() {
-            self.counters.count(Counter::SessionTakenover);
+            self.counters.inc(Counter::SessionTakenover);
             self.log().takeover(slot);
             self.drop_taken_over(slot, clean_start); // [MQTT-3.1.4-3]
         } else {

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::publisher::Publisher;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 
@@ -81,30 +81,31 @@ impl Shard {
         message: &Message,
     ) -> ReasonCode {
         let Some((delay, inner)) = parse_delay(message.topic(), wall_millis() / 1000) else {
-            self.counters.count(Counter::MessagesDropped);
+            self.counters.inc(Counter::MessagesDropped);
             return ReasonCode::TopicNameInvalid;
         };
         // The publisher is named again when the message is due.
         let mut later = Message::new(inner, Publisher::split(message.properties()).1, message.payload());
         (later.qos, later.retain, later.expires_at) = (message.qos, message.retain, message.expires_at);
-        if mqtt::internal::is_unrepeatable(message) {
-            mqtt::internal::mark_unrepeatable(&mut later);
+        if message.is_unrepeatable() {
+            later.mark_unrepeatable();
         }
-        let tenant = if &*client_id == RULE_CLIENT_ID { mqtt::internal::tenant_of(message) } else { identity.tenant() };
+        let tenant =
+            if &*client_id == RULE_CLIENT_ID { mqtt::publisher::tenant_of(message) } else { identity.tenant() };
         if tenant != identity.tenant() {
-            later = mqtt::internal::with_owner(&later, None, tenant);
+            later = mqtt::publisher::with_owner(&later, None, tenant);
         }
         let reserved = match self.is_within_delayed_share(tenant, later.heap_size()) {
             true => self.delayed.reserve(later.heap_size(), self.shared.settings.delayed),
             false => Err(share_text(tenant, "`mqtt.max_delayed` or `mqtt.max_delayed_bytes`")),
         };
         if let Err(limit) = reserved {
-            self.counters.count(Counter::MessagesDropped);
-            self.counters.count(Counter::DroppedDelayedFull);
+            self.counters.inc(Counter::MessagesDropped);
+            self.counters.inc(Counter::DroppedDelayedFull);
             self.log().node_limit("delayed messages", &limit);
             return ReasonCode::QuotaExceeded;
         }
-        self.counters.count(Counter::MessagesDelayed);
+        self.counters.inc(Counter::MessagesDelayed);
         // The turn may have begun before the message arrived, and the clock drops fractions of a millisecond.
         let at = if delay == 0 { self.turn.now } else { self.shared.now().after_secs(delay).after_millis(1) };
 
@@ -242,7 +243,7 @@ impl Shard {
                 self.wills.record_sent(message.id, client_id);
                 // The wait can outlast the record of its session.
                 if is_stored && !sources::has_holder(self, is_stored) {
-                    mqtt::internal::mark_unrepeatable(message);
+                    message.mark_unrepeatable();
                     self.delayed.add_restored(message.id);
                     self.store_delayed(message, *since, client_id, identity);
                     if self.store_refusal().is_none() {
@@ -251,7 +252,7 @@ impl Shard {
                 }
             }
             PendingKind::Unread if self.authorizer.pending().is_full() => {
-                self.counters.count(Counter::MessagesDropped);
+                self.counters.inc(Counter::MessagesDropped);
                 let limit = format!("a worker keeps {} MiB of them: check the sources of permissions", MAX_BYTES >> 20);
                 return self.log().node_limit("messages of closed connections that wait for a permission", &limit);
             }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Subscriber, publisher_key};
 use brokerd_base::time::{wall_millis, wall_nanos};
 use brokerd_base::trace::MessageTrace;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
 use mqtt::{Message, MessageId, Qos, Receipt};
@@ -155,7 +155,7 @@ impl Shard {
             };
             if !merge_subscriptions(&mut delivery, of_session, entry, from == Some(slot), check, self) {
                 if from == Some(slot) {
-                    self.counters.count(Counter::DeliveryDroppedNoLocal);
+                    self.counters.inc(Counter::DeliveryDroppedNoLocal);
                     if self.message_events.is_on() {
                         self.record_no_local(message, of_session);
                     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::batch::Moved;
 use brokerd_base::registry::{Claim, Deletion, Epoch, Loss, Owned};
-use counters::internal::Counter;
 use mqtt::session::Granted;
 use mqtt::{ReasonCode, Time};
 use tokio::sync::oneshot;
@@ -68,7 +68,7 @@ impl Shard {
         }
         let (session, is_stored) = (entry.handle(slot), entry.sid().is_some());
         if entry.conn.is_some() {
-            self.counters.count(Counter::SessionTakenover);
+            self.counters.inc(Counter::SessionTakenover);
             self.drop_taken_over(slot, loss.is_clean);
         }
         let is_store_shared = self.journal.moves.is_store_shared;
@@ -158,7 +158,7 @@ impl Shard {
         }
         self.log().session_state(slot, "deleted a session that has moved");
         let Some((client_id, epoch)) = self.evict_session(slot) else { return };
-        self.counters.count(Counter::SessionMoved);
+        self.counters.inc(Counter::SessionMoved);
         // If the registrar did not learn of the new owner, it still lists this node.
         self.shared.cluster.release(&client_id, epoch);
     }
@@ -358,7 +358,7 @@ impl Shard {
         }
         self.delete_will(slot); // its new owner has it
         self.discard_duplicate_session(slot);
-        self.counters.count(Counter::SessionMoved);
+        self.counters.inc(Counter::SessionMoved);
         Deletion::Deleted
     }
 
@@ -438,8 +438,8 @@ fn drop_unmerged(shard: &mut Shard, slot: Slot) {
     let client_id = shard.sessions.client_id(slot);
     let lost = ended_members::count_own_messages(shard, slot);
     tracing::warn!(client = &*client_id, lost, "deleted a session that another node owns and did not request");
-    shard.counters.count_many(Counter::DeliveryDropped, lost);
-    shard.counters.count_many(Counter::DroppedSuperseded, lost);
+    shard.counters.add(Counter::DeliveryDropped, lost);
+    shard.counters.add(Counter::DroppedSuperseded, lost);
     shard.end_session(slot, Counter::SessionTerminated);
 }
 

@@ -2,10 +2,10 @@
 //! replaced them. The node retains the will of a persistent session only when its outbox routes it, which proves that the node
 //! is a member. The will of a clean session gets the stamp of the moment when the node was suspended.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, is_delayed, will_id};
 use brokerd_base::retain::{Change, Content, Full, Stamp};
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::{Message, Time};
 
@@ -42,7 +42,7 @@ pub(super) fn retain(shard: &mut Shard, message: &SharedMessage) -> Option<u64> 
 /// The will replaces what was retained before the suspension, and nothing newer, on any node.
 #[cold]
 fn retain_backdated(shard: &mut Shard, will: &SharedMessage, suspended_at: u64) -> u64 {
-    shard.counters.count(Counter::MessagesRetained);
+    shard.counters.inc(Counter::MessagesRetained);
     let known = shard.shared.retained.stamp(will.topic()).unwrap_or_default().hlc;
     let hlc = if known < suspended_at.saturating_add(SKEW_MICROS) { suspended_at.max(known + 1) } else { suspended_at };
     retain_if_missing(shard, will, hlc);
@@ -76,7 +76,7 @@ fn is_missing(shard: &Shard, message: &Message, hlc: u64) -> bool {
 /// The stamp is from now, so that the client's later messages win.
 #[cold]
 fn stamp(shard: &Shard, will: &Message) -> u64 {
-    shard.counters.count(Counter::MessagesRetained);
+    shard.counters.inc(Counter::MessagesRetained);
     shard.shared.hybrid_clock.above(shard.shared.retained.stamp(will.topic()).unwrap_or_default().hlc)
 }
 
@@ -90,6 +90,6 @@ pub(super) fn retain_if_missing(shard: &mut Shard, message: &SharedMessage, hlc:
     match shard.shared.retained.merge(&change, shard.shared.hybrid_clock.now()) {
         Ok(Some(what)) => shard.store_retained(message, change.stamp, &what),
         Ok(None) => {}
-        Err(Full) => shard.counters.count(Counter::RetainedFull),
+        Err(Full) => shard.counters.inc(Counter::RetainedFull),
     }
 }

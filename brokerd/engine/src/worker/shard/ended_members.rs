@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mqtt::message::SharedMessage;
-use mqtt::session::internal::undelivered;
 use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
 use mqtt::{PacketId, Qos};
 use store::{SessionHead, SessionRecord, Sid};
@@ -147,7 +146,7 @@ pub(crate) fn jobs_in_memory(shard: &mut Shard) -> Vec<(Arc<str>, SharedMessage)
     for slot in unstored.into_iter().filter(|slot| may_have_jobs(shard, *slot)) {
         let Some(entry) = shard.sessions.at(slot) else { continue };
         let groups = reassign::all_memberships(shard, slot);
-        for delivery in undelivered(&entry.session).filter(is_unstored) {
+        for delivery in entry.session.undelivered().filter(is_unstored) {
             jobs.extend(group_of(delivery, &groups).map(|it| (it.group.clone(), delivery.message.clone())));
         }
     }

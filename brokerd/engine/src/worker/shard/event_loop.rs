@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::overload::Step;
 use brokerd_base::router::Ticket;
-use counters::internal::Counter;
 use mqtt::Time;
 
 use crate::transport::Sockets;
@@ -15,9 +15,9 @@ use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::entry::NEVER;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{
-    Shard, clean_members, handover, observe, outbox, reassign, redistribute, refusals, shared_store, sources, wills,
+    Shard, clean_members, exclusive, handover, history_limits, observe, outbox, reassign, redistribute, refusals,
+    shared_store, sources, step, superseded, wills,
 };
-use crate::worker::shard::{exclusive, history_limits, step, superseded};
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
@@ -222,7 +222,7 @@ impl Shard {
             Mail::Settled(tokens) => {
                 let worker = self.worker;
                 self.record_confirmations(
-                    tokens.into_iter().map(|(token, outcome)| (Ticket { worker, token }, outcome)),
+                    tokens.into_iter().map(|(token, outcome)| (Ticket::new(worker, token), outcome)),
                 );
             }
             Mail::CommitResult(kept) => self.handle_commit(kept),
@@ -302,7 +302,7 @@ impl Shard {
             Command::CheckStoredOwner(session) => self.check_stored_owner(session),
             Command::ForgetRecovered(change) => self.recovered.forget_recent(change),
             Command::AdoptDelayed(stored) => {
-                self.counters.count(Counter::DelayedAdopted);
+                self.counters.inc(Counter::DelayedAdopted);
                 self.restore_delayed(stored, self.shared.clock());
             }
             Command::AgeDelayed(millis) => self.backdate_delayed(millis),

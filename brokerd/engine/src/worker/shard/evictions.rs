@@ -1,8 +1,7 @@
 //! Deletes the rows of dropped messages, or puts the messages back if their places were taken by refused ones.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::session::Change;
-use mqtt::session::internal::restore_queued;
 use store::{Op, Stored};
 use tokio::time::Instant;
 
@@ -78,11 +77,11 @@ pub(crate) fn restore(shard: &mut Shard, first: EvictedRow, stored: Vec<Stored>)
     };
     let (wanted, unwanted): (Vec<_>, Vec<_>) = stored.into_iter().partition(is_subscribed);
     delete(shard, unwanted.iter().map(|stored| EvictedRow { seq: stored.seq, ..first }));
-    shard.counters.count_many(Counter::DropsUndone, wanted.len() as u64);
+    shard.counters.add(Counter::DropsUndone, wanted.len() as u64);
     let (slot, clock) = (first.session.slot, shard.shared.clock());
     shard.step_session(slot, |session, limits, _, out| {
         for stored in wanted.into_iter().rev() {
-            restore_queued(session, stored.seq, records::to_delivery(stored, clock), limits);
+            session.restore_queued(stored.seq, records::to_delivery(stored, clock), limits);
         }
         out.fills = true;
     });

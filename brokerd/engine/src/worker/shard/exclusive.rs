@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Verdict;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Claim, Epoch, Holder, Owned, Refusal, Service, exclusive_filter, exclusive_key};
-use counters::internal::Counter;
 use mqtt::session::{Granted, Requested};
 use mqtt::{PacketId, ReasonCode};
 use platform::hash::HashSet;
@@ -94,7 +94,7 @@ fn reserve(shard: &mut Shard, slot: Slot, requested: &mut [Requested], allowed: 
             Reservation::Claim => drop(keys.insert(key)),
             Reservation::Busy | Reservation::Taken if keys.contains(&key) => {} // twice in one SUBSCRIBE
             Reservation::Busy | Reservation::Taken => {
-                shard.counters.count(Counter::ExclusiveRefused);
+                shard.counters.inc(Counter::ExclusiveRefused);
                 refuse_subscription(shard, slot, one);
             }
         }
@@ -130,7 +130,7 @@ pub(super) fn resume_subscribe(shard: &mut Shard, claiming: ExclusiveClaim, answ
             refused.insert(key);
         }
     }
-    shard.counters.count_many(Counter::ExclusiveRefused, refused.len() as u64);
+    shard.counters.add(Counter::ExclusiveRefused, refused.len() as u64);
     if shard.sessions.get(session).is_none() {
         return; // the end of the session has released the claims
     }
@@ -263,5 +263,5 @@ fn end_lost_subscription(shard: &mut Shard, client_id: Arc<str>, key: Arc<str>) 
         entry.session.forget_subscription(&lost.filter);
     }
     shard.unsubscribe(slot, &[lost]);
-    shard.counters.count(Counter::ExclusiveLost);
+    shard.counters.inc(Counter::ExclusiveLost);
 }

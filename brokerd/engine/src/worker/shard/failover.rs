@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Audience, Candidate, Epoch, Replayed, Service, group_hash, is_sent_once};
 use brokerd_base::router::{Matches, Subscriber};
-use counters::internal::Counter;
 use mqtt::{MessageId, ReasonCode};
 use store::{Op, Receipts, SessionHead};
 
@@ -44,7 +44,7 @@ impl Shard {
         let existing = self.sessions.find(&client_id);
         let has_later = existing.and_then(|slot| self.sessions.at(slot)).is_some_and(|entry| entry.epoch > epoch);
         let has_ended = self.shared.cluster.clean_since(&client_id) > epoch;
-        self.counters.count_many(Counter::SessionDiscarded, has_ended.into());
+        self.counters.add(Counter::SessionDiscarded, has_ended.into());
         if has_later || has_ended {
             // A later stored session may be a copy of this one, with the same jobs.
             let may_have_moved = existing.and_then(|slot| self.sessions.at(slot)?.sid()).is_some();
@@ -89,7 +89,7 @@ impl Shard {
     pub(crate) fn drop_superseded(&mut self, slot: Slot, counts_loss: bool) {
         let Some(session) = self.sessions.handle(slot) else { return };
         if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some()) {
-            self.counters.count(Counter::SessionTakenover);
+            self.counters.inc(Counter::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(to_candidate) else { return };
@@ -102,8 +102,8 @@ impl Shard {
                 lost = queued,
                 "deleted a session, because another node has a later one"
             );
-            self.counters.count_many(Counter::DeliveryDropped, queued);
-            self.counters.count_many(Counter::DroppedSuperseded, queued);
+            self.counters.add(Counter::DeliveryDropped, queued);
+            self.counters.add(Counter::DroppedSuperseded, queued);
         }
         self.drop_moved(slot);
     }
@@ -139,7 +139,7 @@ impl Shard {
         // The publishers of a failed node's outbox, or of messages for an offline store, cannot learn of a refusal.
         if self.journal.ops.iter().any(Op::grows) {
             self.push_op(Op::use_whole_reserve());
-            self.push_op(store::internal::allow_overflow());
+            self.push_op(store::allow_overflow());
         }
         receipts
     }

@@ -4,13 +4,12 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, is_from_outbox};
 use brokerd_base::router::{OnDelivered, Subscriber};
-use counters::internal::Counter;
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
-use store::Note;
-use store::internal::{cursor_note, early_note, fan_out_position, has_overflow, is_nearly_full};
+use store::{Note, cursor_note, early_note, fan_out_position};
 
 use crate::worker::parts::fan_outs::{Slice, may_be_sliced};
 use crate::worker::parts::outbox::fan_out_notes::MAX_NOTES;
@@ -41,7 +40,7 @@ impl Shard {
             _ => slot.0.into(),
         };
         self.fan_outs.push(Slice { message: message.clone(), subscribers: later, done: done.cloned() }, position);
-        self.counters.count_many(Counter::FanOutsFull, self.fan_outs.is_over_limit().into());
+        self.counters.add(Counter::FanOutsFull, self.fan_outs.is_over_limit().into());
         while self.fan_outs.is_over_limit() && self.deliver_next_slice() {}
     }
 
@@ -57,7 +56,7 @@ impl Shard {
                 has_many_notes |= self.outbox_receipts.fan_outs.is_over_limit(id);
             }
         }
-        self.counters.count_many(Counter::FanOutsFull, has_many_notes.into());
+        self.counters.add(Counter::FanOutsFull, has_many_notes.into());
         while has_many_notes && self.deliver_next_slice() {}
     }
 
@@ -85,7 +84,7 @@ fn split(
     let is_traced = shard.tracer.is_on() || shard.tracer.span_of(message).is_some();
     let store = shard.shared.store.as_deref()?;
     let needs_notes = is_from_outbox(message.id);
-    let can_note = || !is_nearly_full(store) && !lacks_space(shard) && shard.shared.forward.peers_resume_fan_outs();
+    let can_note = || !store.is_nearly_full() && !lacks_space(shard);
     if !may_be_sliced(message, shard.turn.service) || !is_calm || is_traced || needs_notes && !can_note() {
         return None;
     }
@@ -141,7 +140,7 @@ fn add_note(shard: &mut Shard, id: MessageId, note: Note) {
 }
 
 fn lacks_space(shard: &Shard) -> bool {
-    shard.shared.store.as_deref().is_some_and(|store| store.is_out_of_room() || has_overflow(store))
+    shard.shared.store.as_deref().is_some_and(|store| store.is_out_of_room() || store.has_overflow())
 }
 
 /// Deletes the notes of the fan-outs whose entries are all stored. From then on, the watermark covers all sessions.

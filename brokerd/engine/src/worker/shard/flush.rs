@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 
-use brokerd_base::metrics::Span;
-use counters::internal::Counter;
+use brokerd_base::metrics::{Counter, Span};
 use tokio::sync::oneshot;
 
 use crate::worker::sessions::connection::Conn;
@@ -172,7 +171,7 @@ impl Shard {
                 Ok(written) => {
                     taken += conn.record_written(taken, written);
                     conn.has_written |= written > 0;
-                    self.counters.count_many(Counter::BytesSent, written as u64);
+                    self.counters.add(Counter::BytesSent, written as u64);
                     if !self.backpressure.is_idle() {
                         self.backpressure.record_written(slot, written);
                     }

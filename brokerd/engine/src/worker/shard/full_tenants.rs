@@ -1,6 +1,6 @@
 //! Refuses the messages of a tenant that has reached `max_stored_bytes`, and still lets its clients empty their queues.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::Event;
 use mqtt::topic::is_delayed;
@@ -64,7 +64,7 @@ pub(super) fn count_refusal(shard: &mut Shard, session: SessionHandle, topic: &s
     let Some(entry) = shard.sessions.get_mut(session) else { return };
     entry.history.record_refusal("publish", topic, "limit", LIMIT);
     shard.intake.rate_limits.tenant(session).into_iter().for_each(Tenant::count_refused_message);
-    shard.counters.count(Counter::MessagesDropped);
+    shard.counters.inc(Counter::MessagesDropped);
     shard.log().limit_exceeded(session.slot, "refused a message", LIMIT);
 }
 
@@ -74,8 +74,8 @@ pub(super) fn drops_qos0(shard: &Shard, entry: &Entry) -> bool {
     let tenants = &shard.shared.tenants;
     let is_dropped = tenants.has_full_storage() && tenants.refuse_if_full(entry.identity.tenant());
     if is_dropped {
-        shard.counters.count(Counter::DeliveryDropped);
-        shard.counters.count(Counter::DeliveryDroppedQos0);
+        shard.counters.inc(Counter::DeliveryDropped);
+        shard.counters.inc(Counter::DeliveryDroppedQos0);
     }
     is_dropped
 }

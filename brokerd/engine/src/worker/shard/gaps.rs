@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::NodeTag;
-use counters::internal::Counter;
 use mqtt::MessageId;
 
 use crate::worker::mailbox::command::Task;
@@ -23,7 +23,7 @@ pub(crate) fn open(
     tracing::debug!(client = &*shard.sessions.client_id(session.slot), ?node, "a session needs a partition log");
     let has_task = shard.arrivals.gaps().for_node(node).is_some();
     if !shard.arrivals.gaps().open(node, session, marks, received) {
-        shard.counters.count(Counter::LateMessagesMissed);
+        shard.counters.inc(Counter::LateMessagesMissed);
         return shard
             .log()
             .node_limit("sessions that moved in a partition", "a worker waits for 1,048,576 logs at most");
@@ -91,5 +91,5 @@ pub(crate) fn needs_log(shard: &mut Shard, node: NodeTag) -> bool {
 
 /// Whether messages from a log or a backlog are only in memory, because the disk is full.
 pub(crate) fn has_overflow(shard: &Shard) -> bool {
-    shard.shared.store.as_deref().is_some_and(store::internal::has_overflow)
+    shard.shared.store.as_deref().is_some_and(store::Store::has_overflow)
 }

@@ -4,13 +4,12 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use brokerd_base::internal::may_use_reserve;
+use brokerd_base::metrics::Counter;
 use brokerd_base::router;
 use brokerd_base::router::{
     GroupDelivery, GroupTarget, Mailboxes, MemberState, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
     Share, Subscriber, Target, publisher_key,
 };
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 use mqtt::{Message, Qos, ReasonCode};
@@ -22,8 +21,9 @@ use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::WILDCARD_OF_MOUNTPOINT;
 use crate::worker::shard::member_state::{queue_limits, state_at_qos};
 use crate::worker::shard::outbox::has_space_for_rows;
-use crate::worker::shard::queue_shares;
-use crate::worker::shard::{Shard, clean_members, handover, large_jobs, reassign, redistribute, refusals, repeats};
+use crate::worker::shard::{
+    Shard, clean_members, handover, large_jobs, queue_shares, reassign, redistribute, refusals, repeats,
+};
 use crate::worker::turn::ConfirmWaiter;
 
 /// The hops of a new job count from 0. Those of a job that has left a queue count from here. No queue drops such a job.
@@ -316,11 +316,11 @@ impl Shard {
                 topic = message.topic(),
                 "dropped a message: its group has no member"
             );
-            self.counters.count(Counter::MessagesDropped);
-            self.counters.count(Counter::DroppedNoSubscribers);
+            self.counters.inc(Counter::MessagesDropped);
+            self.counters.inc(Counter::DroppedNoSubscribers);
             return Destination::Nowhere;
         };
-        self.counters.count(Counter::SharedRedispatched);
+        self.counters.inc(Counter::SharedRedispatched);
         let for_group = GroupDelivery { group: group.clone(), key: *key, hops: hops + 1, floor: *floor };
         send_to_target(self, message, target, for_group, done)
     }
@@ -337,7 +337,7 @@ fn to_delivery(
     let qos = message.qos.min(member.qos);
     let needs_key = shard.shared.index.groups().goes_by_publisher();
     let mut job = if needs_key { job_key::attach(message, for_group.key) } else { message.clone() };
-    let has_waited = for_group.hops >= FIRST_HOP_OF_MOVE || done.is_some_and(|done| may_use_reserve(done));
+    let has_waited = for_group.hops >= FIRST_HOP_OF_MOVE || done.is_some_and(|done| done.may_use_reserve());
     let may_be_stored = has_waited && qos != Qos::AtMostOnce && shard.shared.store.is_some();
     if may_be_stored && shard.sessions.at(Slot(member.session)).is_some_and(|entry| entry.sid().is_none()) {
         job = clean_members::store_copy(shard, &for_group.group, &job, done);

@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Weak};
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
 use brokerd_base::router::{GroupDelivery, OnDelivered, Outcome};
-use counters::internal::Counter;
 use mqtt::Qos;
 use mqtt::message::SharedMessage;
 use mqtt::session::Change;
@@ -222,7 +222,7 @@ fn is_store_full(shard: &Shard) -> bool {
 }
 
 fn wait(shard: &mut Shard, waiting: WaitingHandover) {
-    shard.counters.count(if waiting.was_refused() { Counter::JobMovesRefused } else { Counter::JobMovesPostponed });
+    shard.counters.inc(if waiting.was_refused() { Counter::JobMovesRefused } else { Counter::JobMovesPostponed });
     shard.handovers.waiting.push(waiting);
     redistribute::schedule(shard, Activity::Waiting);
 }
@@ -295,7 +295,7 @@ fn release(shard: &mut Shard, stored: Arc<StoredJobs>) {
 }
 
 fn delete(shard: &mut Shard, stored: StoredJobs) {
-    shard.counters.count(Counter::JobMovesFinished);
+    shard.counters.inc(Counter::JobMovesFinished);
     match stored {
         StoredJobs::Nowhere => {}
         StoredJobs::InOutbox(id) | StoredJobs::InFailedRow(id) => shard.delete_routed_row(id),

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::internal::ANY_HISTORY_FILTER;
 use brokerd_base::registry::{Epoch, Service};
-use brokerd_base::router::NodeTag;
+use brokerd_base::router::{ANY_HISTORY_FILTER, NodeTag};
 use brokerd_base::time::{Reading, wall_millis};
 use brokerd_config::History;
-use mqtt::session::internal::remove_queued;
 use mqtt::session::{Delivery, Granted, Recorded, Session};
 use mqtt::{Receipt, Time, Version};
 use store::{Sid, State, UnixMillis};
@@ -34,7 +32,6 @@ const CLOCK_TOLERANCE: u64 = 1000;
 const ROUNDING: u64 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HistoryStatus {
     pub name: String,
     /// Each with the time at which it was added, or 0. A history without filters has stopped recording.
@@ -286,7 +283,7 @@ impl<'a> LocalHistory<'a> {
     }
 
     pub(crate) fn remove(&mut self, seqs: &[u64]) {
-        self.shard.step_session(self.slot, |session, _, _, out| remove_queued(session, seqs, out));
+        self.shard.step_session(self.slot, |session, _, _, out| session.remove_queued(seqs, out));
     }
 
     pub(crate) fn sid(&self) -> Option<Sid> {

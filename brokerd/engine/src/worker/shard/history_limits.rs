@@ -4,11 +4,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use brokerd_base::internal::{report_yielding_memory, share_of, spare_memory};
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
+use brokerd_base::share_of;
 use mqtt::{Message, Qos};
 use store::Survives;
-use store::internal::{is_falling_behind, spare_bytes};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
@@ -31,12 +30,12 @@ pub(super) fn affordable_bytes(shared: &Shared, history: &Entry) -> u64 {
     let store =
         shared.store.as_deref().filter(|store| history.sid().is_some() && store.caps().survives != Survives::Nothing);
     let memory = if store.is_some() { messages as u64 * STORED_MESSAGE_BYTES } else { bytes };
-    report_yielding_memory(&shared.overload, memory);
-    let allowed_memory = share_of(memory.saturating_add_signed(spare_memory(&shared.overload) / histories as i64));
+    shared.overload.report_yielding(memory);
+    let allowed_memory = share_of(memory.saturating_add_signed(shared.overload.spare_bytes() / histories as i64));
     let by_memory = allowed_memory.saturating_mul(bytes.checked_div(memory).unwrap_or(1).max(1));
     let Some(store) = store else { return by_memory };
     // A message takes about twice its size, in the journal and in a table, or with the overhead of a database.
-    let spare = spare_bytes(store).saturating_sub(MIN_SPARE_STORE_BYTES) / 2 / histories as u64;
+    let spare = store.spare_bytes().saturating_sub(MIN_SPARE_STORE_BYTES) / 2 / histories as u64;
     by_memory.min(share_of(bytes.saturating_add(spare)))
 }
 
@@ -46,8 +45,8 @@ pub(super) fn affordable_bytes(shared: &Shared, history: &Entry) -> u64 {
 pub(super) fn is_dropped(shard: &Shard, message: &Message) -> bool {
     let Some(store) = shard.shared.store.as_deref() else { return false };
     let is_dropped = store.should_shed_load()
-        || message.qos == Qos::AtMostOnce && is_falling_behind(store)
-        || spare_bytes(store) < MIN_SPARE_STORE_BYTES + message.heap_size() as u64
+        || message.qos == Qos::AtMostOnce && store.is_falling_behind()
+        || store.spare_bytes() < MIN_SPARE_STORE_BYTES + message.heap_size() as u64
         || shard.shared.histories.stalled_workers.load(Relaxed) > 0;
     if is_dropped {
         count_drop(shard, message);
@@ -57,10 +56,10 @@ pub(super) fn is_dropped(shard: &Shard, message: &Message) -> bool {
 }
 
 pub(super) fn count_drop(shard: &Shard, message: &Message) {
-    shard.counters.count(Counter::HistoryDropped);
+    shard.counters.inc(Counter::HistoryDropped);
     if message.qos == Qos::AtMostOnce {
-        shard.counters.count(Counter::DeliveryDropped);
-        shard.counters.count(Counter::DeliveryDroppedQos0);
+        shard.counters.inc(Counter::DeliveryDropped);
+        shard.counters.inc(Counter::DeliveryDroppedQos0);
     }
 }
 

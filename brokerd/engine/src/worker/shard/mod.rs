@@ -75,10 +75,9 @@ use std::time::Duration;
 
 use ::rules::MessageEvent;
 use brokerd_access::auth::{Identity, Policy};
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::Service;
 use brokerd_base::router::{OnDelivered, Outcome, PeerSet};
-use counters::internal::Counter;
 use mio::Registry;
 use mqtt::session::{Outputs, Session, SessionLimits};
 use mqtt::{Message, MessageId, Version};
@@ -190,7 +189,7 @@ pub(crate) struct Shard {
 impl Shard {
     pub(crate) fn new(worker: u16, shared: Arc<Shared>, counters: Arc<Counters>, registry: Registry) -> Self {
         let workers = shared.mailboxes.iter().len();
-        let connection_log_bytes = shared.access.rules().extensions().connection_log_bytes();
+        let connection_log_bytes = shared.settings.connection_log_bytes;
         let mut shard = Self {
             worker,
             runtime: shared.background.runtime().clone(),
@@ -253,7 +252,7 @@ impl Shard {
         history: SessionHistory,
     ) -> Slot {
         let session = Session::new(client_id.clone(), version, self.sessions.next_incarnation(), self.turn.now);
-        self.counters.count(Counter::SessionCreated);
+        self.counters.inc(Counter::SessionCreated);
         self.insert_session(session, identity, history)
     }
 

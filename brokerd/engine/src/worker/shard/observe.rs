@@ -22,7 +22,7 @@ pub(super) fn configure(Shard { births, rule_runner, tracer, authorizer, shared,
     let readers = Readers { rules: rule_runner.needs_births(), watches: tracer.topic_sampler().is_on() };
     let certificates =
         || Certificates { retained: shared.retained.clone(), since: shared.certificates_since.load(Relaxed) };
-    let is_aware = authorizer.policy().extensions().sparkplug_aware;
+    let is_aware = authorizer.policy().is_sparkplug_aware();
     births.configure(readers, is_aware.then(certificates));
 }
 

@@ -1,6 +1,6 @@
 //! This worker's part in `manage::offline_sessions`.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use crate::worker::parts::session_eviction::{Candidate, Candidates, SESSION_BYTES, Shortage};
 use crate::worker::sessions::entry::Entry;
@@ -45,7 +45,7 @@ impl Shard {
                 .is_some_and(|it| self.may_evict(it) && candidate.still_describes(it))
             {
                 self.log().evicted(candidate.session.slot, shortage);
-                self.counters.count(Counter::SessionTerminated);
+                self.counters.inc(Counter::SessionTerminated);
                 self.end_session(candidate.session.slot, Counter::SessionEvicted);
                 ended += candidate.weight;
             }

@@ -1,8 +1,6 @@
 //! The QoS 2 messages of a departing session that are still being routed. Its client repeats them on the next node. With
 //! their identifiers, that node would acknowledge a message that a receiver refuses. Without, it would route them again.
 
-use mqtt::session::internal::has_undecided_stored_id;
-
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::Shard;
 
@@ -22,6 +20,6 @@ pub(super) fn must_wait(shard: &Shard, session: SessionHandle, waited: u64) -> b
         return true;
     }
     let is_slow =
-        !shard.journal.moves.is_store_shared && (has_undecided_stored_id(&entry.session) || shard.reaches_all_peers());
+        !shard.journal.moves.is_store_shared && (entry.session.has_undecided_stored_id() || shard.reaches_all_peers());
     waited < if is_slow { SLOW_ROUTING_TIMEOUT } else { ROUTING_TIMEOUT }
 }

@@ -4,11 +4,10 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use brokerd_access::auth::DecisionCache;
+use brokerd_base::metrics::Counter;
 use brokerd_base::retain::Content;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
-use counters::internal::Counter;
 use mqtt::packet::{Subscription, SubscriptionOptions};
-use mqtt::session::internal::{queued_after, remove_queued};
 use mqtt::session::{Closing, Delivery, Granted, Session};
 use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
 use store::{Op, Stamp, Store, Stored};
@@ -17,10 +16,8 @@ use tokio::sync::oneshot;
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::ended_members;
-use crate::worker::shard::queue_shares;
 use crate::worker::shard::review::MAX_CLOSED_PER_TURN;
-use crate::worker::shard::{Shard, exclusive, observe, redistribute};
+use crate::worker::shard::{Shard, ended_members, exclusive, observe, queue_shares, redistribute};
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -60,7 +57,7 @@ impl Shard {
             }
         }
         let both = [&old.settings.custom_queues, &new.settings.custom_queues];
-        if self.policy().extensions().tenants.separate_client_ids && both.iter().any(|it| it.has_queues_of_clients()) {
+        if self.policy().tenants().separate_client_ids && both.iter().any(|it| it.has_queues_of_clients()) {
             let own_ids: platform::hash::HashSet<&str> = both.iter().flat_map(|it| it.client_ids()).collect();
             let is_named = |entry: &Entry| own_ids.contains(entry.identity.own_client_id(entry.session.client_id()));
             for slot in self.sessions.slots_where(is_named) {
@@ -138,14 +135,14 @@ impl Shard {
         conn.drop_held_output(&mut entry.session);
         if entry.session.version() == Version::V5 && !conn.lacks_connack() {
             let reference = to.references.get(slot.0 as usize % to.references.len().max(1)).map(String::as_str);
-            self.counters.count(Counter::DisconnectSent);
-            self.counters.count(Counter::PacketsSent);
+            self.counters.inc(Counter::DisconnectSent);
+            self.counters.inc(Counter::PacketsSent);
             self.step_session(slot, |session, _, _, out| {
                 let limit = session.connection().map(|connection| connection.maximum_packet_size);
                 codec::redirect(&mut out.wire, to.reason, reference, limit);
             });
         }
-        self.counters.count(Counter::ClientSentAway);
+        self.counters.inc(Counter::ClientSentAway);
         self.close(slot, Closing::Redirected);
     }
 
@@ -231,7 +228,7 @@ impl Shard {
         let is_offline = entry.conn.is_none();
         deliveries.retain_mut(|delivery| entry.is_bridge() || assign_subscriptions(delivery, &entry.session));
         for metric in [Counter::DeliveryDropped, Counter::DeliveryDroppedForbidden] {
-            self.counters.count_many(metric, (all - deliveries.len()) as u64);
+            self.counters.add(metric, (all - deliveries.len()) as u64);
         }
         deliveries.iter_mut().for_each(|delivery| self.assign_id(Arc::make_mut(&mut delivery.message)));
         self.step_session(slot, |session, limits, now, out| {
@@ -264,12 +261,12 @@ impl Shard {
         self.begin_turn();
         let Some(entry) = self.sessions.at(slot).filter(|entry| !entry.is_moving()) else { return };
         let is_queued = |(seq, id): &&(u64, _)| {
-            let found = queued_after(&entry.session, seq.saturating_sub(1), 1).pop();
+            let found = entry.session.queued_after(seq.saturating_sub(1), 1).pop();
             found.is_some_and(|(at, body)| at == *seq && body.is_some_and(|body| body.message.id == *id))
         };
         let mut seqs: Vec<u64> = messages.iter().filter(is_queued).map(|(seq, _)| *seq).collect();
         seqs.sort_unstable();
-        self.step_session(slot, |session, _, _, out| remove_queued(session, &seqs, out));
+        self.step_session(slot, |session, _, _, out| session.remove_queued(&seqs, out));
         self.check_queue(slot);
     }
 
@@ -285,7 +282,7 @@ impl Shard {
             Counter::SessionTerminated,
             Counter::SessionDiscarded,
         ];
-        let counted: u64 = counters.iter().map(|counter| self.counters.value(*counter)).sum();
+        let counted: u64 = counters.iter().map(|counter| self.counters.get(*counter)).sum();
         let sizes =
             (self.sessions.len() as u64).rotate_left(32) ^ (self.shared.delayed.messages() as u64).rotate_left(48);
         (counted + self.last_sequence + self.turn.received_batches) ^ sizes

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use brokerd_base::internal::peers_with_only_histories;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, group_hash, is_from_outbox, is_sent_once};
 use brokerd_base::router::{GroupDelivery, GroupTarget, Mailboxes, OnDelivered, Outcome, Ticket};
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
@@ -35,7 +34,7 @@ pub(super) fn space_refusal(shard: &Shard, message: &mqtt::Message) -> Option<mq
     if !needs_row || has_space_for_rows(shard, message.heap_size()) {
         return None;
     }
-    shard.counters.count(Counter::OutboxFull);
+    shard.counters.inc(Counter::OutboxFull);
     Some(mqtt::ReasonCode::QuotaExceeded)
 }
 
@@ -57,9 +56,7 @@ pub(super) fn route_waiting_wills(shard: &mut Shard) {
 
 /// Also true for the other messages that nobody would send again.
 fn is_unstored_will(row: &OutboxRow) -> bool {
-    row.batch.is_none()
-        && matches!(row.receivers, Receivers::All { .. })
-        && mqtt::internal::is_unrepeatable(&row.message)
+    row.batch.is_none() && matches!(row.receivers, Receivers::All { .. }) && row.message.is_unrepeatable()
 }
 
 /// Leaves the wills and events of a paused node to the next owner of its store, because their holders may stop too.
@@ -96,7 +93,7 @@ impl Shard {
         let Envelope { message, retained_at, from, publisher, .. } = *envelope;
         let is_stored = needs_commit(message);
         let is_full = self.outbox.is_full();
-        self.counters.count_many(Counter::OutboxFull, is_full.into());
+        self.counters.add(Counter::OutboxFull, is_full.into());
         if is_full && !is_stored && self.turn.service == Service::Refusing {
             // A will or an event has no publisher that could be paused, and the quorum may be lost for days.
             self.shared
@@ -222,10 +219,10 @@ impl Shard {
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
                 self.turn.add_routed_id(ticket, id);
-                if let Some(stamp) = retained_at.filter(|_| mqtt::internal::is_unrepeatable(&message)) {
+                if let Some(stamp) = retained_at.filter(|_| message.is_unrepeatable()) {
                     doubtful_wills::retain_if_missing(self, &message, stamp);
                 }
-                let until = mqtt::internal::is_unrepeatable(&message).then(|| own_copies::keep_until(self));
+                let until = message.is_unrepeatable().then(|| own_copies::keep_until(self));
                 let wait = |shard: &mut Self, count| {
                     Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, until }, count))
                 };
@@ -259,7 +256,7 @@ impl Shard {
     /// Records that a group has received a message. The commit of the delivery contains the receipt.
     pub(super) fn record_group_receipt(&mut self, message: &SharedMessage, for_group: &GroupDelivery) {
         // Many wills fall due at once, so their duplicates could displace other jobs.
-        let needs_receipt = message.qos == Qos::ExactlyOnce || mqtt::internal::has_unrepeatable_mark(message);
+        let needs_receipt = message.qos == Qos::ExactlyOnce || message.has_unrepeatable_mark();
         if needs_receipt && is_from_outbox(message.id) {
             let group = group_hash(&for_group.group);
             self.outbox_receipts.add_receipt(message.id, group, for_group.floor, &mut self.journal.ops);
@@ -280,7 +277,7 @@ impl Shard {
     pub(super) fn keep_for_offline_store(&mut self, message: &SharedMessage, publisher: u64, served: &[GroupTarget]) {
         match self.outbox.record_missed(message, publisher, served, self.shared.clock()) {
             Some(put) => self.push_op(put),
-            None => self.counters.count(Counter::DroppedPeerDown),
+            None => self.counters.inc(Counter::DroppedPeerDown),
         }
     }
 
@@ -293,7 +290,7 @@ impl Shard {
         let has_no_other =
             |chosen: &GroupTarget| groups.choose_in(&chosen.group, &terms(self.turn.alive, true)).is_none();
         let wanting = matches.remote.intersection(offline);
-        if peers_with_only_histories(&self.shared.index, topic, wanting) != wanting {
+        if self.shared.index.peers_with_only_histories(topic, wanting) != wanting {
             return true;
         }
         if !wanting.is_empty() {

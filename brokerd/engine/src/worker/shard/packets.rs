@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use brokerd_access::auth::{Conversation, Credentials, Identity, LoginStatus, Step};
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Epoch;
-use counters::internal::Counter;
 use mqtt::packet::{AckKind, Packet};
 use mqtt::session::{Closing, Event, Verdict};
 use tokio::time::timeout;
@@ -51,7 +51,7 @@ impl Shard {
     }
 
     fn count_packet(&self, packet: &Packet<'_>) {
-        self.counters.count(match packet {
+        self.counters.inc(match packet {
             Packet::Ack(ack) => match ack.kind {
                 AckKind::PubAck => Counter::PubackReceived,
                 AckKind::PubRec => Counter::PubrecReceived,
@@ -65,15 +65,15 @@ impl Shard {
             Packet::Publish(_) | Packet::Subscribe(_) | Packet::Auth(_) => return, // counted where they are handled
         });
         match packet {
-            Packet::Unsubscribe(_) => self.counters.count(Counter::UnsubackSent),
-            Packet::PingReq => self.counters.count(Counter::PingrespSent),
+            Packet::Unsubscribe(_) => self.counters.inc(Counter::UnsubackSent),
+            Packet::PingReq => self.counters.inc(Counter::PingrespSent),
             _ => return,
         }
-        self.counters.count(Counter::PacketsSent);
+        self.counters.inc(Counter::PacketsSent);
     }
 
     fn authenticate(&mut self, slot: Slot, begins: bool, data: Option<Box<[u8]>>) {
-        self.counters.count(Counter::AuthReceived);
+        self.counters.inc(Counter::AuthReceived);
         let shared = self.shared.clone();
         let Some(entry) = self.sessions.at_mut(slot) else {
             return;
@@ -141,7 +141,7 @@ impl Shard {
     }
 
     pub(super) fn apply_auth_verdict(&mut self, slot: Slot, verdict: Verdict) {
-        self.counters.count(match &verdict {
+        self.counters.inc(match &verdict {
             Verdict::Continue(_) => Counter::AuthSent,
             Verdict::Success(_) => Counter::AuthenticationSuccess,
             Verdict::Failure => Counter::AuthenticationFailure,

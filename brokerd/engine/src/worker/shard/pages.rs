@@ -1,8 +1,8 @@
 //! The pages in which a departing session goes to its new node.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Fetch, Fetched, MovingPage};
 use brokerd_base::time::Reading;
-use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Moving;
 use store::Sid;
@@ -63,7 +63,7 @@ impl Shard {
             return Err(Fetched::NotHere);
         }
         if is_connected {
-            self.counters.count(Counter::SessionTakenover);
+            self.counters.inc(Counter::SessionTakenover);
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         } else if self.wakeup.timers_started {
             self.handle_timeout(slot); // it may have expired before its timer has run

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity};
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::will_id;
-use counters::internal::Counter;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
@@ -22,8 +21,7 @@ use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::table::Slot;
 use crate::worker::settings::client_topics::ClientTopics;
-use crate::worker::shard::Shard;
-use crate::worker::shard::full_tenants;
+use crate::worker::shard::{Shard, full_tenants};
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum number of reads from the socket, because a connected client can keep sending.
@@ -81,8 +79,8 @@ impl Shard {
         let id = message.id;
         if !is_allowed {
             self.count_authz_decision(false);
-            self.counters.count(Counter::PublishAuthError);
-            self.counters.count(Counter::MessagesDropped);
+            self.counters.inc(Counter::PublishAuthError);
+            self.counters.inc(Counter::MessagesDropped);
         }
         match kind {
             PendingKind::Delayed { number } if is_allowed => {
@@ -135,7 +133,7 @@ impl Shard {
             self.wills.record_delivered(message.id);
             match kind {
                 PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
-                PendingKind::Unread => self.counters.count(Counter::MessagesDropped),
+                PendingKind::Unread => self.counters.inc(Counter::MessagesDropped),
                 PendingKind::Will { .. } => {}
             }
         }
@@ -213,7 +211,7 @@ impl Shard {
             full_tenants::count_refusal(self, session, message.topic());
             return true;
         }
-        self.counters.count(Counter::MessagesReceived);
+        self.counters.inc(Counter::MessagesReceived);
         self.await_permission(&client_id, PendingPublish { kind: PendingKind::Unread, message, identity, since: now });
         true
     }
@@ -227,7 +225,7 @@ fn read_remaining(conn: &mut Conn, counters: &Counters) -> Vec<u8> {
         bytes.extend_from_slice(&buffer[..taken.bytes]);
     }
     if conn.transport.try_read(&mut buffer).is_ok_and(|taken| taken.bytes > 0) {
-        counters.count(Counter::InputTruncated);
+        counters.inc(Counter::InputTruncated);
     }
     bytes
 }

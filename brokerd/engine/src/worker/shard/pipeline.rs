@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
 use brokerd_config::DenyAction;
-use counters::internal::Counter;
-use mqtt::internal::{mark_unrepeatable, tenant_of, with_owner};
 use mqtt::message::SharedMessage;
-use mqtt::publisher::Publisher;
+use mqtt::publisher::{Publisher, tenant_of, with_owner};
 use mqtt::{Message, Qos, ReasonCode};
 use rules::Output;
 
@@ -18,9 +17,8 @@ use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::sessions::table::Slot;
 use crate::worker::settings::Settings;
-use crate::worker::shard::doubtful_wills;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, refusals};
+use crate::worker::shard::{Shard, doubtful_wills, refusals};
 use crate::worker::turn::ConfirmWaiter;
 
 const PAYLOAD_LIMIT: &str = "persistence.max_retained_payload";
@@ -239,7 +237,7 @@ pub(super) fn publish(
 }
 
 fn exceeds_payload_limit(shard: &Shard, origin: Origin<'_>, message: &Message) -> bool {
-    let limit = shard.policy().extensions().max_retained_payload;
+    let limit = shard.shared.settings.max_retained_payload;
     if limit == 0 || message.payload().len() <= limit {
         return false;
     }
@@ -255,8 +253,8 @@ fn exceeds_payload_limit(shard: &Shard, origin: Origin<'_>, message: &Message) -
 /// Reports a payload above the limit. Without an error, the current subscribers still get the message.
 #[cold]
 fn refuse_to_retain(shard: &mut Shard, origin: Origin<'_>, message: &Message) -> Result<(), Refusal> {
-    shard.counters.count(Counter::RetainedFull);
-    let (size, limit) = (message.payload().len(), shard.policy().extensions().max_retained_payload);
+    shard.counters.inc(Counter::RetainedFull);
+    let (size, limit) = (message.payload().len(), shard.shared.settings.max_retained_payload);
     let why = limit_text(&format!("a retained payload has {size} bytes"), PAYLOAD_LIMIT, limit as u64);
     let Origin::Client { slot, .. } = origin else {
         if origin.learns_of_retained_limit(&shard.shared.settings) {
@@ -317,7 +315,7 @@ fn route_outputs_of_rejected(shard: &mut Shard, mut ruled: RuleResult, awaited: 
 }
 
 pub(super) fn mark_outputs_unrepeatable(ruled: &mut RuleResult) {
-    ruled.outputs.iter_mut().for_each(|output| mark_unrepeatable(&mut output.message));
+    ruled.outputs.iter_mut().for_each(|output| output.message.mark_unrepeatable());
 }
 
 /// A ticket for outputs without a waiting publisher. Peers must confirm them, so that they survive a broken link.

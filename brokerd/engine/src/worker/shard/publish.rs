@@ -4,9 +4,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use brokerd_access::auth::{Action, Identity, Principal, Verdict};
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::Ticket;
 use brokerd_config::DenyAction;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
 use smallvec::SmallVec;
@@ -74,7 +74,7 @@ impl Shard {
             return self.refuse_unstored(session, token, reason);
         }
         if token.is_some() && self.shared.index.has_full_queues() {
-            if self.hits_full_queue(topic, mqtt::internal::tenant_of(&message), Some(slot)) {
+            if self.hits_full_queue(topic, mqtt::publisher::tenant_of(&message), Some(slot)) {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
             }
@@ -98,7 +98,7 @@ impl Shard {
         // A bridge of this broker decides by itself which retained messages it fetches back.
         let is_fetched = message.retain && self.sessions.at(slot).is_some_and(|entry| entry.is_bridge());
         let is_echo = !is_fetched && self.intake.is_echo.as_ref().is_some_and(|is_echo| is_echo(message));
-        self.counters.count_many(Counter::MessagesDropped, is_echo.into());
+        self.counters.add(Counter::MessagesDropped, is_echo.into());
         is_echo
     }
 
@@ -180,8 +180,8 @@ impl Shard {
         }
         let refused = RefusedMessage { topic: message.topic(), reason, cause: MessageFault::ControlCharacter };
         entry.history.record_refusal("publish", refused.topic, "refused", refused.cause.text());
-        self.counters.count(Counter::MessagesDropped);
-        self.counters.count(Counter::DroppedControlCharacter);
+        self.counters.inc(Counter::MessagesDropped);
+        self.counters.inc(Counter::DroppedControlCharacter);
         self.refuse_message(session, token, refused);
         true
     }
@@ -227,8 +227,8 @@ impl Shard {
 
             self.record_denial(session.slot, Action::Publish(topic), (message.qos, message.retain), verdict);
         }
-        self.counters.count(Counter::PublishAuthError);
-        self.counters.count(Counter::MessagesDropped);
+        self.counters.inc(Counter::PublishAuthError);
+        self.counters.inc(Counter::MessagesDropped);
         let is_v5 = self.sessions.at(session.slot).is_some_and(|entry| entry.session.version() == Version::V5);
         // A normal acknowledgement would lose a message that is allowed after the outage.
         if !is_v5 && token.is_some() && verdict == Verdict::Failed {
@@ -250,9 +250,9 @@ impl Shard {
             Qos::ExactlyOnce => Counter::MessagesQos2Received,
         };
         for metric in [Counter::PublishReceived, Counter::MessagesReceived, Counter::MessagesPublish, by_qos] {
-            self.counters.count(metric);
+            self.counters.inc(metric);
         }
-        self.counters.count_many(Counter::PayloadReceived, message.payload().len() as u64);
+        self.counters.add(Counter::PayloadReceived, message.payload().len() as u64);
     }
 
     pub(crate) fn publish_for_operator(

@@ -1,7 +1,6 @@
 //! Empties the queue of a client for an operator. The session and its subscriptions stay.
 
-use counters::internal::Counter;
-use mqtt::session::internal::{purge_in_flight, purge_queued};
+use brokerd_base::metrics::Counter;
 
 use crate::worker::sessions::drops::DropCause;
 use crate::worker::sessions::table::Slot;
@@ -14,9 +13,9 @@ pub(crate) fn purge(shard: &mut Shard, slot: Slot, most: usize) -> (usize, usize
     let is_offline = shard.sessions.at(slot).is_some_and(|entry| entry.conn.is_none());
     let (mut queued, mut in_flight) = (0, 0);
     shard.step_session(slot, |session, _, _, out| {
-        queued = purge_queued(session, most, out);
+        queued = session.purge_queued(most, out);
         if is_offline {
-            in_flight = purge_in_flight(session, out);
+            in_flight = session.purge_in_flight(out);
         }
         out.fills = true; // publishers may wait for this queue
     });
@@ -24,8 +23,8 @@ pub(crate) fn purge(shard: &mut Shard, slot: Slot, most: usize) -> (usize, usize
     if let Some(entry) = shard.sessions.at_mut(slot) {
         entry.history.add_dropped(DropCause::Purged, count, None);
     }
-    shard.counters.count_many(Counter::DeliveryDropped, count);
-    shard.counters.count_many(Counter::DroppedPurged, count);
+    shard.counters.add(Counter::DeliveryDropped, count);
+    shard.counters.add(Counter::DroppedPurged, count);
     shard.save_session(slot);
     (queued, in_flight)
 }

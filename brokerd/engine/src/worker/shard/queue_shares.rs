@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{Subscriber, full_queue_filter};
-use mqtt::internal::tenant_of;
-use mqtt::session::internal::{drop_new, drop_queued, queued_after, sized_messages};
+use mqtt::publisher::tenant_of;
 use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
 use mqtt::{Qos, topic};
 use store::Sid;
@@ -45,7 +44,7 @@ pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     if refuses && !is_in_share {
         begin_refusing(shard, slot, tenant);
         if delivery.message.qos == Qos::AtMostOnce {
-            return shard.step_session(slot, |_, _, _, out| drop_new(delivery, out));
+            return shard.step_session(slot, |_, _, _, out| out.drop_new(delivery));
         }
     } else if limits.when_full == WhenFull::DropOldest && queued + size > limits.bytes {
         // Unread messages may be those of a small tenant, so they count only once their tenants are known.
@@ -76,7 +75,7 @@ fn open_account(shard: &mut Shard, slot: Slot) {
         return;
     }
     let mut account = QueueAccount::default();
-    for (seq, size, body) in sized_messages(&entry.session) {
+    for (seq, size, body) in entry.session.sized_messages() {
         match body {
             Some(delivery) => account.add(seq, size, tenant_of(&delivery.message)),
             None => account.add_unread(seq, size),
@@ -121,10 +120,10 @@ pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
 fn make_room(shard: &mut Shard, slot: Slot, tenant: &str, size: usize, (queued, limit): (usize, usize)) {
     let Some((entry, account)) = shard.sessions.at(slot).zip(shard.queue_shares.get_mut(&slot)) else { return };
     let Some(excess) = (queued + size).checked_sub(limit).filter(|excess| *excess > 0) else { return };
-    let first_queued = queued_after(&entry.session, 0, 1).first().map_or(u64::MAX, |(seq, _)| *seq);
+    let first_queued = entry.session.queued_after(0, 1).first().map_or(u64::MAX, |(seq, _)| *seq);
     let seqs = account.take_oldest(tenant, first_queued, excess.max(limit / DROPPED_PART), (queued, limit));
     if !seqs.is_empty() {
-        shard.step_session(slot, |session, _, _, out| drop_queued(session, &seqs, out));
+        shard.step_session(slot, |session, _, _, out| session.drop_queued(&seqs, out));
     }
 }
 

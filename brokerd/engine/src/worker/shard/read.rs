@@ -4,8 +4,8 @@ use std::io;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::overload::Step;
-use counters::internal::Counter;
 use mqtt::codec::{Framed, Limits, Violation};
 use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version, codec};
@@ -19,8 +19,7 @@ use crate::worker::parts::intake::{
 use crate::worker::parts::tenants::tenant::{ConnectionPermit, Tenant};
 use crate::worker::sessions::partials::PartialOwner;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::Shard;
-use crate::worker::shard::doubtful_wills;
+use crate::worker::shard::{Shard, doubtful_wills};
 
 /// How the packets of one read reach their session.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,7 +89,7 @@ impl Shard {
         self.intake.buffer[..kept].copy_from_slice(partial);
         match conn.transport.try_read(&mut self.intake.buffer[kept..end]) {
             Ok(ReadOutcome { bytes: read, framing, is_full }) => {
-                self.counters.count_many(Counter::BytesReceived, read as u64);
+                self.counters.add(Counter::BytesReceived, read as u64);
                 self.begin_turn(); // after the read, so that leases are checked against the current time
                 let buffer = std::mem::take(&mut self.intake.buffer);
                 let used = self.handle_input(slot, &buffer[..kept + read], framing);
@@ -127,7 +126,7 @@ impl Shard {
                     return false;
                 }
             };
-        self.counters.count_many(Counter::BytesReceived, read as u64);
+        self.counters.add(Counter::BytesReceived, read as u64);
         partial.extend_from_slice(&self.intake.buffer[..read]);
         self.begin_turn();
         let used = self.handle_input(slot, &partial, framing);
@@ -192,7 +191,7 @@ impl Shard {
         self.close_if_suspended();
         let limits = self.decode_limits(slot);
         let Some((input, bytes)) = self.input_kind(slot, bytes) else { return 0 };
-        let (mut used, published) = (0, self.counters.value(Counter::PublishReceived));
+        let (mut used, published) = (0, self.counters.get(Counter::PublishReceived));
         while let Some(entry) = self.sessions.at(slot) {
             if entry.conn.is_none() || self.indexing.is_busy_with(entry.handle(slot)) {
                 break;
@@ -213,7 +212,7 @@ impl Shard {
                 break;
             }
             used += packet.len();
-            self.counters.count(Counter::PacketsReceived);
+            self.counters.inc(Counter::PacketsReceived);
             match decoded {
                 Ok(packet) => {
                     if self.tracer.is_on() {
@@ -227,7 +226,7 @@ impl Shard {
                 Err(violation) => self.handle_violation(slot, violation, packet),
             }
         }
-        self.apply_rate_limits(slot, self.counters.value(Counter::PublishReceived) - published, used + framing);
+        self.apply_rate_limits(slot, self.counters.get(Counter::PublishReceived) - published, used + framing);
         used
     }
 
@@ -293,7 +292,7 @@ impl Shard {
     /// the error.
     #[cold]
     pub(super) fn handle_violation(&mut self, slot: Slot, violation: Violation, packet: &[u8]) {
-        self.counters.count(Counter::ProtocolErrors);
+        self.counters.inc(Counter::ProtocolErrors);
         let (limits, version) = (self.decode_limits(slot), self.sessions.at(slot).map(|entry| entry.session.version()));
         let exceeded = self.log().client_info(slot).and_then(|caller| {
             let settings = &self.shared.settings;
@@ -324,7 +323,7 @@ impl Shard {
         if let Some(conn) = &mut entry.conn {
             conn.owes_acks = is_owed;
             if is_congested {
-                self.counters.count_many(Counter::StorePaused, u64::from(self.journal.is_congested));
+                self.counters.add(Counter::StorePaused, u64::from(self.journal.is_congested));
                 conn.is_congested = true;
                 self.backpressure.pause(entry.handle(slot));
             }
@@ -399,7 +398,7 @@ impl Shard {
         loop {
             let excess = self.intake.partials.lock().evict_oldest_over_limit();
             let Some(holder) = excess else { return };
-            self.counters.count(Counter::PartialDropped);
+            self.counters.inc(Counter::PartialDropped);
             match holder {
                 PartialOwner::Session(session) => {
                     if self.sessions.get(session).is_some() {
@@ -451,18 +450,18 @@ impl Shard {
         if let Some(pace) = conn.connected.through().pace() {
             let sent = self.intake.rate_limits.listener_usage.entry(session).or_default();
             let pause = pace.count(sent, messages, bytes as u64, Duration::from_millis(now.0));
-            self.counters.count_many(Counter::ClientPaced, u64::from(!pause.own.is_zero()));
-            self.counters.count_many(Counter::ListenerPaced, u64::from(!pause.total.is_zero()));
+            self.counters.add(Counter::ClientPaced, u64::from(!pause.own.is_zero()));
+            self.counters.add(Counter::ListenerPaced, u64::from(!pause.total.is_zero()));
             wait = pause.own.max(pause.total);
             is_over = !pause.own.is_zero();
         }
         if conn.max_read > 0 {
             let (own, of_tenant) = self.intake.rate_limits.count(session, messages, bytes as u64, now);
-            self.counters.count_many(Counter::ClientPaced, u64::from(!own.is_zero()));
+            self.counters.add(Counter::ClientPaced, u64::from(!own.is_zero()));
             (wait, is_over) = (wait.max(own).max(of_tenant), is_over || !own.is_zero());
         }
         if is_held {
-            self.counters.count(Counter::PublishersHeld);
+            self.counters.inc(Counter::PublishersHeld);
             wait = wait.max(OVERLOAD_PAUSE);
         }
         if !wait.is_zero() {
@@ -531,7 +530,7 @@ impl Shard {
         if !slots.is_empty() {
             tracing::warn!(connections = slots.len(), "this node was suspended: closing its connections unread");
         }
-        self.counters.count_many(Counter::PauseClosed, slots.len() as u64);
+        self.counters.add(Counter::PauseClosed, slots.len() as u64);
         doubtful_wills::record_suspension(self, &slots, since);
         for slot in slots {
             self.close(slot, Closing::Server(ReasonCode::ServerBusy));

@@ -4,16 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::internal::{
-    ANY_FULL_STORE_FILTER, fail_for_space, full_store_filter, full_stores, may_use_reserve, peers_with_only_histories,
-    refused_mqtt3_filter,
-};
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_from_outbox;
-use brokerd_base::router::{GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target};
-use counters::internal::Counter;
-use mqtt::internal::is_unrepeatable;
+use brokerd_base::router::{
+    ANY_FULL_STORE_FILTER, GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target,
+    full_store_filter, refused_mqtt3_filter,
+};
 use mqtt::session::Granted;
-use mqtt::session::internal::remove_queued;
 use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
 use platform::hash::HashSet;
 
@@ -36,8 +33,8 @@ pub(super) fn is_refusable(shard: &Shard, message: &Message, done: Option<&Arc<O
     let is_own_qos2 = message.qos == Qos::ExactlyOnce && message.id.origin == shard.shared.origin;
     message.qos != Qos::AtMostOnce
         && !is_own_qos2
-        && !is_unrepeatable(message)
-        && done.is_some_and(|done| !may_use_reserve(done))
+        && !message.is_unrepeatable()
+        && done.is_some_and(|done| !done.may_use_reserve())
 }
 
 /// Refuses a message if it would wait in the subscriber's stored queue. `reason` is that of [`Shard::store_refusal`].
@@ -58,7 +55,7 @@ pub(super) fn refuse(
     announce(shard, Slot(to.session), to.serial);
     let (Some(done), true) = (done, would_queue) else { return false };
     match reason {
-        ReasonCode::QuotaExceeded => fail_for_space(done),
+        ReasonCode::QuotaExceeded => done.fail_for_space(),
         _ => done.fail(),
     }
     if is_from_outbox(message.id) {
@@ -181,7 +178,7 @@ fn schedule_check(shard: &mut Shard) {
 /// Whether the store of a live peer would refuse a message, which is `original` or one of its outputs.
 #[cold]
 pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Message, is_mqtt3: bool) -> bool {
-    if message.qos == Qos::AtMostOnce || is_unrepeatable(message) || is_deletion(original) {
+    if message.qos == Qos::AtMostOnce || message.is_unrepeatable() || is_deletion(original) {
         return false;
     }
     let index = &shard.shared.index;
@@ -191,13 +188,13 @@ pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Messa
         // A full peer still takes some of these messages, because a refusal disconnects their publisher.
         peers = peers.intersection(index.holders(&refused_mqtt3_filter(&shard.shared.node)).1);
     }
-    let refusing = full_stores(index, topic).intersection(peers);
+    let refusing = index.full_stores(topic).intersection(peers);
     if !refusing.is_empty() {
         // A row can be wider than the filters of its node.
         let mut matches = Matches::default();
         index.matches(topic, &mut matches);
         let wanting = matches.remote.intersection(refusing);
-        if peers_with_only_histories(index, topic, wanting) != wanting {
+        if index.peers_with_only_histories(topic, wanting) != wanting {
             return true;
         }
     }
@@ -265,7 +262,7 @@ pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, ids: 
     let own = MessageId { origin: shard.shared.origin, worker: shard.worker, sequence: ids.sequence };
     for id in ids.others.into_iter().chain([own]) {
         if !shard.shared.late_refusals.add(id, ids.qos) {
-            shard.counters.count(Counter::RetractionsMissed);
+            shard.counters.inc(Counter::RetractionsMissed);
         }
     }
 }
@@ -289,7 +286,7 @@ fn remove_entries(shard: &mut Shard, mut entries: Vec<(SessionHandle, u64)>) {
         let session = of_session[0].0;
         if shard.sessions.get(session).is_some() {
             let seqs: Vec<u64> = of_session.iter().map(|(_, seq)| *seq).collect();
-            shard.step_session(session.slot, |session, _, _, out| remove_queued(session, &seqs, out));
+            shard.step_session(session.slot, |session, _, _, out| session.remove_queued(&seqs, out));
             shard.check_queue(session.slot);
         }
     }

@@ -9,7 +9,7 @@ use brokerd_base::registry::{Service, group_hash, is_delayed, is_will};
 use brokerd_base::router::{GroupDelivery, Matches, Outbound, Subscriber, publisher_key};
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos};
-use store::internal::QueuedIds;
+use store::QueuedIds;
 
 use crate::worker::parts::outbox::{OutboxRow, Receivers};
 use crate::worker::parts::queued_wills::WillReceiver;
@@ -95,7 +95,7 @@ pub(super) fn repeat_for_groups(shard: &mut Shard, message: &SharedMessage, key:
 /// `None` unless this node has recently loaded a store that was full.
 #[inline]
 pub(super) fn queued_ids(shard: &Shard) -> Option<&QueuedIds> {
-    shard.shared.store.as_deref().and_then(store::internal::queued_ids)
+    shard.shared.store.as_deref().and_then(store::Store::queued_ids)
 }
 
 /// Whether [`drop_repeats`] has to see a message.

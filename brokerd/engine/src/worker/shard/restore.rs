@@ -1,8 +1,7 @@
 //! Restores stored sessions without the bodies of their messages, and loads these bodies when a client returns.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_will;
-use counters::internal::Counter;
-use mqtt::session::internal::mark_archived;
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -58,7 +57,7 @@ pub(crate) fn mark_archived_ids(shard: &mut Shard) {
         let Some(entry) = shard.sessions.at_mut(slot) else { continue };
         let ids: Vec<_> = entry.session.unreleased().collect();
         if !ids.is_empty() {
-            mark_archived(&mut entry.session, &ids);
+            entry.session.mark_archived(&ids);
             shard.save_session(slot);
         }
     }
@@ -110,7 +109,7 @@ impl Shard {
         if message_history::recognize(&mut session, &identity) {
             HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
         }
-        self.counters.count(Counter::SessionRestored);
+        self.counters.inc(Counter::SessionRestored);
         let (slot, version) =
             self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         gaps::restore(self, slot, &gap_marks);
@@ -140,7 +139,7 @@ impl Shard {
         session.restore_unsent(&extras.unsent_jobs);
         extras.unreleased_ids.restore(&mut session);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
-        if store::internal::successor_id(session.client_id()).is_some() {
+        if store::successor_id(session.client_id()).is_some() {
             self.shared.superseded.notify_one();
         }
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
@@ -315,7 +314,7 @@ impl Shard {
         let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
         if lost > 0 {
             self.record_changes(session.slot);
-            self.counters.count_many(Counter::StoreLost, lost as u64);
+            self.counters.add(Counter::StoreLost, lost as u64);
             tracing::warn!(
                 client = &*self.sessions.client_id(session.slot),
                 lost,

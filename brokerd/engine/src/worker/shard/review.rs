@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity, LoginStatus, Policy};
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::ReasonCode;
 use mqtt::session::Granted;
 use platform::hash::HashMap;
@@ -154,7 +154,7 @@ impl Shard {
         {
             self.delete_will(slot);
             self.save_session(slot);
-            self.counters.count(Counter::PublishAuthError);
+            self.counters.inc(Counter::PublishAuthError);
         }
         let split = self
             .sessions
@@ -187,7 +187,7 @@ impl Shard {
                 handover::send(self, jobs);
             }
             findings.subscriptions = suspended.len() as u64;
-            self.counters.count_many(Counter::AuthorizationRevoked, findings.subscriptions);
+            self.counters.add(Counter::AuthorizationRevoked, findings.subscriptions);
         }
         denied.extend(suspended);
         self.drop_denied_messages(slot, &denied, &mut findings);
@@ -208,8 +208,8 @@ impl Shard {
         entry.history.add_dropped(DropCause::Forbidden, findings.messages, forbidden.iter().max().map(|it| &**it));
         self.record_changes(slot);
         self.update_member(slot);
-        self.counters.count_many(Counter::DeliveryDropped, findings.messages);
-        self.counters.count_many(Counter::DeliveryDroppedForbidden, findings.messages);
+        self.counters.add(Counter::DeliveryDropped, findings.messages);
+        self.counters.add(Counter::DeliveryDroppedForbidden, findings.messages);
     }
 
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
@@ -218,7 +218,7 @@ impl Shard {
         self.reassign(slot, left);
         reassign::update_former_groups(self, slot, memberships(denied));
         self.drop_denied_messages(slot, denied, &mut ReviewOutcome::default());
-        self.counters.count_many(Counter::AuthorizationRevoked, denied.len() as u64);
+        self.counters.add(Counter::AuthorizationRevoked, denied.len() as u64);
     }
 
     pub(crate) fn reload_policy(&mut self) -> Arc<Policy> {
@@ -310,7 +310,7 @@ impl Shard {
             }
             let conn = self.sessions.conn(slot);
             if conn.is_some_and(|conn| conn.connected.is_revoked(&conn.transport)) {
-                self.counters.count(Counter::TlsRevoked);
+                self.counters.inc(Counter::TlsRevoked);
                 self.log().closed(slot, &REVOKED);
                 self.disconnect(slot, ReasonCode::NotAuthorized);
                 closed += 1;
@@ -330,7 +330,7 @@ impl Shard {
         {
             self.delete_will(slot);
             self.save_session(slot);
-            self.counters.count(Counter::PublishAuthError);
+            self.counters.inc(Counter::PublishAuthError);
         }
     }
 
@@ -347,7 +347,7 @@ impl Shard {
         };
         for id in self.delayed.drop_where(is_revoked) {
             self.forget_delayed(id);
-            self.counters.count(Counter::PublishAuthError);
+            self.counters.inc(Counter::PublishAuthError);
         }
     }
 }

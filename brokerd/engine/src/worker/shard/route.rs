@@ -4,18 +4,17 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
-use brokerd_base::internal::{ANY_HISTORY_FILTER, peers_with_only_histories};
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, is_delayed, is_will};
 use brokerd_base::retain::Full;
 use brokerd_base::router;
 use brokerd_base::router::{
-    GroupDelivery, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target, Ticket,
+    ANY_HISTORY_FILTER, GroupDelivery, Mailboxes, Matches, Outbound, PeerSet, PeerSlot, Share, Subscriber, Target,
+    Ticket,
 };
 use brokerd_base::time::wall_nanos;
-use counters::internal::Counter;
-use mqtt::internal::with_owner;
 use mqtt::message::SharedMessage;
-use mqtt::publisher::Publisher;
+use mqtt::publisher::{Publisher, with_owner};
 use mqtt::{Message, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
@@ -25,10 +24,9 @@ use crate::worker::parts::message_events::fits_with_publisher;
 use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::doubtful_wills;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
-use crate::worker::shard::{Shard, observe, own_copies, refusals};
+use crate::worker::shard::{Shard, doubtful_wills, observe, own_copies, refusals};
 
 /// A message that is ready for routing.
 #[derive(Clone, Copy)]
@@ -66,8 +64,8 @@ pub(crate) struct RoutingResult {
 
 impl Shard {
     pub(crate) fn count_authz_decision(&self, is_allowed: bool) -> bool {
-        self.counters.count(Counter::ClientAuthorize);
-        self.counters.count(if is_allowed { Counter::AuthorizationAllow } else { Counter::AuthorizationDeny });
+        self.counters.inc(Counter::ClientAuthorize);
+        self.counters.inc(if is_allowed { Counter::AuthorizationAllow } else { Counter::AuthorizationDeny });
         is_allowed
     }
 
@@ -87,7 +85,7 @@ impl Shard {
         };
         let author = Author::of(client_id, identity);
         if matches!(author, Author::Client(..)) && !self.count_authz_decision(is_allowed(self)) {
-            self.counters.count(Counter::PublishAuthError);
+            self.counters.inc(Counter::PublishAuthError);
             return RoutingResult::default();
         }
         if topic::is_delayed(message.topic()) {
@@ -134,7 +132,7 @@ impl Shard {
 
     /// Retains a message on this node. Returns its timestamp, under which peers retain it too.
     pub(super) fn retain(&mut self, message: &SharedMessage) -> Option<u64> {
-        self.counters.count(Counter::MessagesRetained);
+        self.counters.inc(Counter::MessagesRetained);
         let clock = &self.shared.hybrid_clock;
         match self.shared.retained.set_at(message.clone(), |floor| clock.above(floor)) {
             Ok((stamp, what)) => {
@@ -144,7 +142,7 @@ impl Shard {
                 Some(stamp.hlc)
             }
             Err(Full) => {
-                self.counters.count(Counter::RetainedFull);
+                self.counters.inc(Counter::RetainedFull);
                 let limit = limit_texts::retained_limit(&self.shared.retained, message);
                 self.log().node_limit("retained messages", &limit);
                 None
@@ -192,7 +190,7 @@ impl Shard {
         if has_store && self.is_urgent(message, from) {
             self.turn.is_urgent = true;
         }
-        if has_store && mqtt::internal::is_unrepeatable(message) {
+        if has_store && message.is_unrepeatable() {
             own_copies::report(self, message, envelope.publisher.unwrap_or(key), &matches.local, &matches.shared);
             // Its source waits for this worker's commit too. The store itself protects the row of a delayed message.
             let may_be_stored = message.retain || !matches.local.is_empty() || !matches.shared.is_empty();
@@ -267,8 +265,8 @@ impl Shard {
         }
         let is_queued_for_down_peer = !queued.is_empty();
         if matches.local.is_empty() && matches.shared.is_empty() && peers.is_empty() && !is_queued_for_down_peer {
-            self.counters.count(Counter::MessagesDropped);
-            self.counters.count(Counter::DroppedNoSubscribers);
+            self.counters.inc(Counter::MessagesDropped);
+            self.counters.inc(Counter::DroppedNoSubscribers);
             if self.message_events.is_on() {
                 self.record_no_subscribers(message, from, matches.remote);
             }
@@ -350,7 +348,7 @@ impl Shard {
             true => !matches.local.is_empty(),
             false => {
                 self.needs_publisher(topic)
-                    && peers_with_only_histories(&self.shared.index, topic, matches.remote) == matches.remote
+                    && self.shared.index.peers_with_only_histories(topic, matches.remote) == matches.remote
             }
         };
         matches.shared.is_empty()
@@ -432,7 +430,7 @@ impl Shard {
             let share = share(peer, flooded);
             self.turn.push_to_peer(peer, Outbound { message: message.clone(), ticket, share, retained_at });
         }
-        self.counters.count_many(Counter::Floods, u64::from(flooded.len()));
+        self.counters.add(Counter::Floods, u64::from(flooded.len()));
         self.flush_soon();
     }
 
@@ -481,8 +479,8 @@ impl Shard {
     }
 
     pub(crate) fn count_store_refusals(&self, messages: u64) {
-        self.counters.count_many(Counter::MessagesDropped, messages);
-        self.counters.count_many(Counter::StoreRefused, messages);
+        self.counters.add(Counter::MessagesDropped, messages);
+        self.counters.add(Counter::StoreRefused, messages);
     }
 }
 

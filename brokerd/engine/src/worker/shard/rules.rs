@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::{Identity, Principal};
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
-use counters::internal::Counter;
-use mqtt::internal::{tenant_of, with_owner};
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
-use mqtt::publisher::Publisher;
+use mqtt::publisher::{Publisher, tenant_of, with_owner};
 use mqtt::{Message, PacketId, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, MessageEvent, Output};
 use tokio::sync::oneshot;
@@ -75,7 +74,7 @@ impl Shard {
             && let Some(session) = self.sessions.handle(slot)
             && self.rule_runner.spend_step_budget((Some(session), self.turn.now), steps)
         {
-            self.counters.count(Counter::RulesDeferred);
+            self.counters.inc(Counter::RulesDeferred);
             self.indexing.postpone(PostponedWork::Deferred(session));
             self.flush_soon();
         }
@@ -104,7 +103,7 @@ impl Shard {
         if *destination == Destination::Nowhere {
             return Some(ReasonCode::ImplementationSpecificError);
         }
-        if message.qos == Qos::AtMostOnce || mqtt::internal::is_unrepeatable(message) {
+        if message.qos == Qos::AtMostOnce || message.is_unrepeatable() {
             return None;
         }
         let trouble =

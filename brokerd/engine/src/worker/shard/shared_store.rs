@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::allow_reserve;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::{OnDelivered, Outcome};
-use counters::internal::Counter;
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
@@ -166,7 +165,7 @@ impl Shard {
         }
         let count = relays.len();
         for (sid, (relayed, jobs)) in relays {
-            self.counters.count_many(Counter::MessagesRelayed, relayed.entries.len() as u64);
+            self.counters.add(Counter::MessagesRelayed, relayed.entries.len() as u64);
             let cluster = self.shared.cluster.clone();
             self.spawn(async move {
                 let has_only_jobs = jobs.len() == relayed.entries.len();
@@ -184,7 +183,7 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         let session = entry.handle(slot);
         entry.session.cancel_will(); // only the new owner may publish it
-        self.counters.count(Counter::SessionFenced);
+        self.counters.inc(Counter::SessionFenced);
         tracing::info!(
             client = &*self.sessions.client_id(slot),
             "this node no longer owns the session in the store: another node has it, or it was lost in a failover"
@@ -223,7 +222,7 @@ impl Shard {
                 self.deliver_late(slot, &delivery);
             }
         }
-        allow_reserve(&done); // the entries do not show whether anybody would repeat them
+        done.allow_reserve(); // the entries do not show whether anybody would repeat them
         self.confirm_after_commit(Some(done));
         None
     }
@@ -256,7 +255,7 @@ impl Shard {
             self.deliver_local(message, &subscribers, None, true);
         }
 
-        allow_reserve(&done);
+        done.allow_reserve();
         self.confirm_after_commit(Some(done));
     }
 
@@ -303,7 +302,7 @@ impl Shard {
             return None; // its client has connected meanwhile, and claims it under a higher epoch
         }
         if let Some(record) = &claimed.record {
-            self.counters.count(Counter::SessionAdopted);
+            self.counters.inc(Counter::SessionAdopted);
             self.begin_turn();
             if !records::has_ended(record) {
                 self.expect_adopted_members();

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Service, is_will, stored_will_id, will_id};
 use brokerd_base::router::Outcome;
-use counters::internal::Counter;
 use mqtt::MessageId;
 use store::Op;
-use store::internal::{first_unwritten_will, has_unwritten_delayed, may_lack_changes};
 use tokio::time::{Instant, sleep};
 
 use crate::worker::mailbox::Mail;
@@ -100,7 +99,7 @@ pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcom
     let may_be_unwritten = || match shard.journal.moves.is_store_shared {
         // A peer may notice an outage first. The deletion of a delayed message waits in the same queue as its entries.
         true => !matches!(source, Source::Delayed { .. }),
-        false => shard.shared.store.as_deref().is_some_and(may_lack_changes),
+        false => shard.shared.store.as_deref().is_some_and(store::Store::may_lack_changes),
     };
     let is_unwritten =
         outcome.is_refusal() && shard.shared.forward.service() != Service::Refusing && may_be_unwritten();
@@ -108,7 +107,7 @@ pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcom
         return delete(shard, source);
     }
     if shard.sources.is_full() {
-        shard.counters.count(Counter::OverflowUnprotected);
+        shard.counters.inc(Counter::OverflowUnprotected);
         return delete(shard, source);
     }
     let is_first = shard.sources.lowest_epoch().is_none();
@@ -163,10 +162,10 @@ fn poll(shard: &Shard) {
         let Some(store) = store.upgrade() else { return };
         let checked_at = Instant::now();
         // A store that has just recovered may still have the messages in its queue.
-        let is_flushed = first_unwritten_will(&store) > lowest_epoch && store.flush().await.is_ok();
-        let first_unwritten_will = if is_flushed { first_unwritten_will(&store) } else { 0 };
+        let is_flushed = store.first_unwritten_will() > lowest_epoch && store.flush().await.is_ok();
+        let first_unwritten_will = if is_flushed { store.first_unwritten_will() } else { 0 };
         // A message to `$delayed/` gets no copy.
-        let copied_until = forward.copied_until().filter(|_| !has_unwritten_delayed(&store));
+        let copied_until = forward.copied_until().filter(|_| !store.has_unwritten_delayed());
         let progress = Progress { checked_at, first_unwritten_will, copied_until };
         mailboxes.get(worker).post(Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
     })));

@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::may_use_reserve;
+use brokerd_base::metrics::Counter;
 use brokerd_base::retain;
 use brokerd_base::retain::Content;
 use brokerd_base::router::{OnDelivered, Ticket};
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
-use mqtt::session::internal::{drop_count, take_last_drop};
 use mqtt::session::{Change, Dropped, Outputs, Session, SessionLimits, Tally};
 use mqtt::{Message, Qos, Time};
 use store::{Op, SessionRecord, Sid, Stamp};
@@ -25,7 +23,7 @@ use crate::worker::shard::{Shard, evictions, queue_shares};
 #[inline(never)]
 fn record_drops(entry: &mut Entry, slot: Slot, count: u64, out: &mut Outputs, unsaved: &mut UnsavedDrops, now: Time) {
     let history = &mut entry.history;
-    match take_last_drop(out) {
+    match out.take_last_drop() {
         Some(Dropped { displaced_by: Some(newer), .. }) => history.add_displaced(count, newer.topic()),
         Some(last) => history.add_dropped(last.reason.into(), count, last.message.as_deref().map(Message::topic)),
         None => history.add_dropped(DropCause::QueueFull, count, None),
@@ -68,7 +66,7 @@ impl Shard {
                 out.wire = self.buffer_pool.take();
             }
         }
-        let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), drop_count(out));
+        let (before, published, dropped) = (out.wire.len(), out.tally.all_published(), out.drop_count());
         let acked = out.tally.acked;
         let limits = match entry.queue_limits_index() {
             0 => &self.limits,
@@ -76,7 +74,7 @@ impl Shard {
         };
         step(&mut entry.session, limits, self.turn.now, out);
         entry.history.delivered += out.tally.all_published() - published;
-        let dropped = drop_count(out) - dropped;
+        let dropped = out.drop_count() - dropped;
         if dropped > 0 {
             record_drops(entry, slot, dropped, out, &mut self.unsaved_drops, self.turn.now);
             self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
@@ -135,26 +133,26 @@ impl Shard {
         }
         let counters = &self.counters;
         let published = tally.all_published();
-        counters.count_many(Counter::PublishSent, published);
-        counters.count_many(Counter::MessagesSent, published);
-        counters.count_many(Counter::MessagesDelivered, published);
-        counters.count_many(Counter::PayloadSent, tally.payload_sent);
+        counters.add(Counter::PublishSent, published);
+        counters.add(Counter::MessagesSent, published);
+        counters.add(Counter::MessagesDelivered, published);
+        counters.add(Counter::PayloadSent, tally.payload_sent);
         for (metric, count) in BY_QOS.iter().zip(tally.published) {
-            counters.count_many(*metric, count);
+            counters.add(*metric, count);
         }
         for (metric, count) in ACKS_SENT.iter().zip(tally.acks_sent).chain(ACKS_MISSED.iter().zip(tally.acks_missed)) {
-            counters.count_many(*metric, count);
+            counters.add(*metric, count);
         }
-        counters.count_many(Counter::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
-        counters.count_many(Counter::MessagesAcked, tally.acked);
-        counters.count_many(Counter::DeliveryDropped, tally.all_dropped());
-        counters.count_many(Counter::DeliveryDroppedQueueFull, tally.queue_full);
-        counters.count_many(Counter::DeliveryDroppedQos0, tally.qos0_away);
-        counters.count_many(Counter::DeliveryDroppedTooLarge, tally.too_large);
-        counters.count_many(Counter::DeliveryDroppedExpired, tally.expired);
+        counters.add(Counter::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
+        counters.add(Counter::MessagesAcked, tally.acked);
+        counters.add(Counter::DeliveryDropped, tally.all_dropped());
+        counters.add(Counter::DeliveryDroppedQueueFull, tally.queue_full);
+        counters.add(Counter::DeliveryDroppedQos0, tally.qos0_away);
+        counters.add(Counter::DeliveryDroppedTooLarge, tally.too_large);
+        counters.add(Counter::DeliveryDroppedExpired, tally.expired);
         if tally.control_character + tally.properties_omitted > 0 {
-            counters.count_many(Counter::DeliveryDroppedControlCharacter, tally.control_character);
-            counters.count_many(Counter::DeliveryPropertiesOmitted, tally.properties_omitted);
+            counters.add(Counter::DeliveryDroppedControlCharacter, tally.control_character);
+            counters.add(Counter::DeliveryPropertiesOmitted, tally.properties_omitted);
         }
         if let Some(session) = self.turn.dropping_client.take() {
             self.log().report_lost_messages(session);
@@ -213,7 +211,7 @@ impl Shard {
                 Change::Gone { seq } => {
                     if is_acknowledgement {
                         promptness.iter_mut().for_each(|promptness| promptness.record_ack(seq, now, limit));
-                        self.counters.count_many(Counter::StoreSkipped, delay.acknowledge(sid, seq).into());
+                        self.counters.add(Counter::StoreSkipped, delay.acknowledge(sid, seq).into());
                     }
                     ops.push(Op::Ack { sid, epoch, seq });
                 }
@@ -273,9 +271,9 @@ impl Shard {
     pub(crate) fn confirm_after_commit(&mut self, done: Option<Arc<OnDelivered>>) {
         if let Some(done) = done.filter(|_| self.shared.store.is_some()) {
             self.turn.is_urgent |= done.is_urgent();
-            if may_use_reserve(&done) {
+            if done.may_use_reserve() {
                 self.push_op(Op::use_whole_reserve());
-                self.push_op(store::internal::allow_overflow());
+                self.push_op(store::allow_overflow());
             }
             self.journal.receipts.push(done);
             self.flush_soon();

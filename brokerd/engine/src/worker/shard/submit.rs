@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use brokerd_base::internal::fail_for_space;
 use brokerd_base::registry::Service;
 use brokerd_base::router::OnDelivered;
 use mqtt::ReasonCode;
@@ -115,7 +114,7 @@ impl Shard {
         let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
         let may_overflow = !journal.moves.is_store_shared
             && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
-            && store::internal::adds_only_unrepeatable(&ops);
+            && store::adds_only_unrepeatable(&ops);
         if self.journal.moves.is_store_shared && self.shared.histories.has_begun.load(Relaxed) {
             receipts = self.journal.history_writes.track((number, self.turn.now), &ops, &transactions, receipts);
             history_limits::watch_writes(self);
@@ -154,7 +153,7 @@ impl Shard {
             let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
             match &mut result {
                 Ok(outcome) if outcome.is_full => {
-                    receipts.iter().for_each(|receipt| fail_for_space(receipt));
+                    receipts.iter().for_each(|receipt| receipt.fail_for_space());
                     // Connections stay open. A client's own presence event would otherwise lock it out.
                     outcome.is_full = !is_kept;
                 }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use brokerd_access::auth::{Action, Verdict};
+use brokerd_base::metrics::Counter;
 use brokerd_base::overload::Step;
 use brokerd_base::registry::Epoch;
 use brokerd_base::router::{Subscriber, is_full_queue_filter};
-use counters::internal::Counter;
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Ended, FilterBatch, Granted, Requested};
 use mqtt::topic::{abbreviate_queue, is_shared, parse_exclusive};
@@ -26,10 +26,7 @@ use crate::worker::sessions::message_history::MARKER_PREFIX;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::settings::custom_queues::{BRIDGE_NOTES, NEEDS_RECEIPT};
 use crate::worker::settings::rewrite::fill_placeholders;
-use crate::worker::shard::Shard;
-use crate::worker::shard::exclusive;
-use crate::worker::shard::queue_shares;
-use crate::worker::shard::reassign;
+use crate::worker::shard::{Shard, exclusive, queue_shares, reassign};
 use crate::worker::shared::Shared;
 use crate::worker::turn::ConfirmWaiter;
 
@@ -38,7 +35,7 @@ const MAX_RETAINED_PROBES: usize = 16;
 
 impl Shard {
     pub(super) fn subscribe(&mut self, slot: Slot, packet_id: Option<PacketId>, requested: Vec<Requested>) {
-        self.counters.count_many(Counter::SubscribeReceived, u64::from(packet_id.is_some()));
+        self.counters.add(Counter::SubscribeReceived, u64::from(packet_id.is_some()));
         // The cache may lose the answers while the subscriptions wait for a claim or for their turn.
         let granted = requested.iter().filter_map(|one| one.outcome.as_ref().ok());
         let allowed = granted.filter(|it| {
@@ -72,7 +69,7 @@ impl Shard {
 
     /// Handles a SUBSCRIBE that is too large for one step.
     pub(super) fn handle_large_subscribe(&mut self, slot: Slot, long: Box<FilterBatch>) {
-        self.counters.count(Counter::SubscribeReceived);
+        self.counters.inc(Counter::SubscribeReceived);
         let Some(entry) = self.sessions.at(slot) else { return };
         let suback = PendingSuback::new(Some(long.packet_id), entry.epoch, 0, HashSet::default());
         let (session, requested) = (entry.handle(slot), Vec::new().into_iter());
@@ -157,7 +154,7 @@ impl Shard {
             None
         };
         if let Some((reason, metric)) = refusal {
-            self.counters.count(metric);
+            self.counters.inc(metric);
             if reason == ReasonCode::NotAuthorized {
                 let action = Action::Subscribe(abbreviate_queue(&granted.filter));
                 self.record_denial(slot, action, (granted.options.qos, false), verdict);
@@ -256,8 +253,8 @@ impl Shard {
         let filters = answer.filters.iter().map(|(filter, qos)| (filter, *qos));
         self.publish_subscriptions(session.slot, "subscribed", filters);
         if let Some(packet_id) = answer.packet_id {
-            self.counters.count(Counter::SubackSent);
-            self.counters.count(Counter::PacketsSent);
+            self.counters.inc(Counter::SubackSent);
+            self.counters.inc(Counter::PacketsSent);
             self.step_session(session.slot, |session, _, _, out| session.suback(packet_id, &answer.codes, out));
         }
         self.resume_reading(session.slot);

@@ -2,12 +2,10 @@
 //! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
 
 use brokerd_access::auth::tenant_client_id;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Epoch;
-use counters::internal::Counter;
 use mqtt::session::Granted;
-use mqtt::session::internal::{count_unreceived, keep_plain_subscriptions, remove_messages};
-use store::Stored;
-use store::internal::superseded_id;
+use store::{Stored, superseded_id};
 
 use crate::worker::parts::takeover::arrivals::Arrival;
 use crate::worker::sessions::entry::Entry;
@@ -59,7 +57,7 @@ fn try_retire(shard: &mut Shard, slot: Slot) -> bool {
     }
     let (tenant, client_id) = (entry.identity.tenant(), entry.session.client_id());
     let has_successor = !tenant.is_empty();
-    let gets_separate_id = shard.policy().extensions().tenants.separate_client_ids && !entry.identity.has_separate_id();
+    let gets_separate_id = shard.policy().tenants().separate_client_ids && !entry.identity.has_separate_id();
     let successor = if gets_separate_id { tenant_client_id(tenant, client_id) } else { client_id.to_string() };
     shard.log().session_state(slot, "a session ends, because tenants have their own client ids or topics now");
     shard.begin_turn();
@@ -77,7 +75,7 @@ fn set_aside_for(shard: &mut Shard, slot: Slot, successor: &str) -> bool {
     shard.catch_up(slot);
     let needs_logs = may_lack_messages(shard, slot);
     let is_worth_keeping =
-        |entry: &&Entry| (needs_logs || count_unreceived(&entry.session) > 0) && !entry.is_superseded();
+        |entry: &&Entry| (needs_logs || entry.session.count_unreceived() > 0) && !entry.is_superseded();
     let Some(entry) = shard.sessions.at(slot).filter(is_worth_keeping) else { return false };
     let client_id = entry.session.client_id().clone();
     let epoch = entry.epoch;
@@ -137,7 +135,7 @@ fn release_subscriptions_of_others(shard: &mut Shard, slot: Slot) {
     let Some(entry) = shard.sessions.at_mut(slot) else { return };
     let (groups, exclusives): (Vec<_>, Vec<_>) =
         entry.session.subscriptions_of_others().cloned().partition(Granted::is_shared);
-    keep_plain_subscriptions(&mut entry.session);
+    entry.session.keep_plain_subscriptions();
     entry.replays = Default::default();
     shard.unindex_all(slot, &groups, Vec::new().into_iter().flatten());
     for granted in &exclusives {
@@ -171,7 +169,7 @@ pub(crate) fn merge(shard: &mut Shard, slot: Slot, messages: Vec<Stored>) -> Opt
 
 pub(crate) fn remove_merged(shard: &mut Shard, slot: Slot, seqs: &[u64]) {
     shard.begin_turn();
-    shard.step_session(slot, |session, _, _, out| remove_messages(session, seqs, out));
+    shard.step_session(slot, |session, _, _, out| session.remove_messages(seqs, out));
 }
 
 /// Whether the stored queue still has jobs that are on their way to other members.

@@ -12,7 +12,7 @@ use crate::worker::shard::pipeline::{self, Origin};
 
 /// `None` while these events are off. `end` is `None` for `connected`.
 pub(super) fn prepare(shard: &Shard, slot: Slot, end: Option<EndCause>) -> Option<Message> {
-    let entry = shard.sessions.at(slot).filter(|_| shard.policy().extensions().sys_client_events)?;
+    let entry = shard.sessions.at(slot).filter(|_| shard.shared.settings.sys_client_events)?;
     sys_events::message(&shard.shared.node, entry, end)
 }
 

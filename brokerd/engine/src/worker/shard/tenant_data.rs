@@ -1,6 +1,6 @@
 //! The steps of a worker that count or delete the data of one tenant.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::{Message, ReasonCode};
 
 use crate::worker::parts::delayed::DelayedMessage;

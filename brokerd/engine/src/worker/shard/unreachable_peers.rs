@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use brokerd_base::internal::peers_with_only_histories;
 use brokerd_base::registry::{event_order, is_sent_once};
 use brokerd_base::router::{GroupDelivery, GroupTarget, LogEntry, Matches, Outbound, PeerSet, Share, Target};
 use mqtt::MessageId;
@@ -48,7 +47,7 @@ impl Shard {
         }
         let wanting = matches.remote.intersection(self.turn.down.union(self.turn.flood));
         let is_expected = is_sent_once(message.id)
-            || peers_with_only_histories(&self.shared.index, message.topic(), wanting) != wanting;
+            || self.shared.index.peers_with_only_histories(message.topic(), wanting) != wanting;
         self.shared.forward.log(LogEntry::new(position, message.clone(), key), is_expected);
     }
 

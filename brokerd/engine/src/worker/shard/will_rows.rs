@@ -7,7 +7,6 @@ use std::sync::Arc;
 use brokerd_base::registry::{Service, will_id};
 use mqtt::MessageId;
 use mqtt::session::{Negotiated, Will};
-use store::internal::may_lack_changes;
 use store::{Op, State, Store};
 
 use crate::worker::journal::records;
@@ -39,7 +38,7 @@ fn own_store(shard: &Shard) -> Option<&Store> {
 /// In a healthy cluster, a client returns to other nodes too. A repeat would follow its newer messages there.
 fn needs_rows(shard: &Shard) -> bool {
     let is_at_risk =
-        |store: &Store| store.is_out_of_room() || may_lack_changes(store) || shard.shared.cluster.is_alone();
+        |store: &Store| store.is_out_of_room() || store.may_lack_changes() || shard.shared.cluster.is_alone();
     own_store(shard).is_some_and(is_at_risk) && shard.shared.forward.service() != Service::Refusing
 }
 
@@ -51,7 +50,7 @@ fn has_replaceable_source(shard: &Shard, is_stored: bool) -> bool {
 fn to_row(shard: &Shard, will: &DueWill, id: MessageId) -> Box<store::Delayed> {
     let clock = shard.shared.clock();
     let mut message = will.message.clone();
-    mqtt::internal::mark_unrepeatable(&mut message);
+    message.mark_unrepeatable();
     Box::new(store::Delayed {
         id,
         due: clock.wall,

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_access::auth::Identity;
-use brokerd_base::internal::is_will_or_last_event;
-use brokerd_base::registry::{ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, last_event_key, will_id};
+use brokerd_base::metrics::Counter;
+use brokerd_base::registry::{
+    ClientEvent, Epoch, LastWill, Service, delayed_id, is_will, is_will_or_last_event, last_event_key, will_id,
+};
 use brokerd_base::router::{NodeTag, OnDelivered};
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Closing, Negotiated, Will};
 use mqtt::{Message, MessageId, Qos};
@@ -221,7 +222,7 @@ impl Shard {
             return; // the client id is too long for a topic, or the client has connected to another node
         }
         self.begin_turn(); // as for a will
-        self.counters.count(Counter::PresenceEvents);
+        self.counters.inc(Counter::PresenceEvents);
         // Without a holder, only the record of the session would repeat the event. So all workers store it first.
         let may_have_record = self.shared.store.is_some() && !self.turn.service.is_replicated() && !self.is_stopping;
         if may_have_record && is_will_or_last_event(message.id) && self.shared.cluster.is_alone() {
@@ -385,7 +386,7 @@ fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
         |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id, until }, count));
     let routed = shard.publish_will_or_delayed(&client_id, &identity, message, wait);
     if routed.is_in_outbox && has_other_id && shard.store_refusal().is_some() {
-        shard.journal.ops.extend(store::internal::drop_replaced_will(id));
+        shard.journal.ops.extend(store::drop_replaced_will(id));
     }
 
     let is_only_in_store = !shard.turn.service.is_replicated() && !sources::has_holder(shard, is_stored);

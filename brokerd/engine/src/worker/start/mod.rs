@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use brokerd_access::auth::Access;
-use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Repeats;
-use brokerd_base::internal::ClusterMode;
 use brokerd_base::metrics::{Counters, Metrics};
 use brokerd_base::overload::Overload;
 use brokerd_base::registry::{Clock, ClusterRegistry};
 use brokerd_base::retain::Retained;
 use brokerd_base::router::{Forward, Index};
 use brokerd_base::time::NodeClock;
+use brokerd_base::{BackgroundThread, ClusterMode};
 use brokerd_config::Config;
 use platform::simulation;
 use store::Store;
@@ -179,45 +178,45 @@ impl Workers {
     /// Disconnects all clients (MQTT 5: 0x8B), publishes their wills, and ends the threads. The second round makes each
     /// worker process what the others sent in the first, for stored sessions.
     pub async fn stop(&self) {
-        stop_and_keep_wills(self).await;
-        delete_published_wills(self, false).await;
+        self.stop_and_keep_wills().await;
+        self.delete_published_wills(false).await;
     }
-}
 
-/// Stores the wills of clean sessions, when no holder may be left. Returns their rows, and how many of them the
-/// store could not take.
-pub async fn store_clean_wills(workers: &Workers) -> (Vec<store::Delayed>, usize) {
-    let mut wills = clean_wills::WillScan::default();
-    for worker in (0..).take(workers.workers()) {
-        let mut next = Some(0);
-        while let Some(from) = next {
-            let store_page = move |shard: &mut Shard| (clean_wills::store_page(shard, from, &mut wills), wills);
-            (next, wills) = workers.call_paced(worker, store_page).await.unwrap_or_default();
+    /// Stores the wills of clean sessions, when no holder may be left. Returns their rows, and how many of them the
+    /// store could not take.
+    pub async fn store_clean_wills(&self) -> (Vec<store::Delayed>, usize) {
+        let mut wills = clean_wills::WillScan::default();
+        for worker in (0..).take(self.workers()) {
+            let mut next = Some(0);
+            while let Some(from) = next {
+                let store_page = move |shard: &mut Shard| (clean_wills::store_page(shard, from, &mut wills), wills);
+                (next, wills) = self.call_paced(worker, store_page).await.unwrap_or_default();
+            }
+        }
+        (wills.rows, wills.unstored)
+    }
+
+    /// [`Workers::stop`] without its last step.
+    pub async fn stop_and_keep_wills(&self) {
+        self.is_stopping.store(true, Ordering::Release);
+        shut_down(self).await;
+        unstored_jobs::await_answers(self).await;
+        shut_down(self).await;
+        let threads = std::mem::take(&mut *self.threads.lock());
+        for thread in threads {
+            let _ = thread.join();
         }
     }
-    (wills.rows, wills.unstored)
-}
 
-/// [`Workers::stop`] without its last step.
-pub async fn stop_and_keep_wills(workers: &Workers) {
-    workers.is_stopping.store(true, Ordering::Release);
-    shut_down(workers).await;
-    unstored_jobs::await_answers(workers).await;
-    shut_down(workers).await;
-    let threads = std::mem::take(&mut *workers.threads.lock());
-    for thread in threads {
-        let _ = thread.join();
+    /// The last step of [`Workers::stop`]. It does nothing while a full disk lacks their queue entries.
+    pub async fn delete_published_wills(&self, is_overflow_copied: bool) {
+        self.last_deletions.write(is_overflow_copied).await;
     }
-}
 
-/// The last step of [`Workers::stop`]. It does nothing while a full disk lacks their queue entries.
-pub async fn delete_published_wills(workers: &Workers, is_overflow_copied: bool) {
-    workers.last_deletions.write(is_overflow_copied).await;
-}
-
-/// With a shared store: the wills of clean sessions that are lost unless the last commits of a stop succeed.
-pub async fn take_unconfirmed_wills(workers: &Workers) -> Vec<store::Delayed> {
-    workers.unconfirmed_wills.take(workers.workers()).await
+    /// With a shared store: the wills of clean sessions that are lost unless the last commits of a stop succeed.
+    pub async fn take_unconfirmed_wills(&self) -> Vec<store::Delayed> {
+        self.unconfirmed_wills.take(self.workers()).await
+    }
 }
 
 async fn shut_down(workers: &Workers) {

@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::internal::allow_reserve;
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{LogEntry, LogRead, NodeTag, OnDelivered};
-use counters::internal::Counter;
 use mqtt::MessageId;
 use mqtt::topic::is_shared;
 use tokio::sync::oneshot;
@@ -223,7 +222,7 @@ impl LogReader {
             drop(unanswered);
             _ = done_tx.send(outcome);
         });
-        allow_reserve(&done);
+        done.allow_reserve();
         let mut shard = self.shard.borrow_mut();
         shard.begin_turn();
         let count: u64 =
@@ -256,7 +255,7 @@ impl LogReader {
 
     fn count_missed(&self, sessions: u64) {
         if sessions > 0 {
-            self.shard.borrow().counters().count_many(Counter::LateMessagesMissed, sessions);
+            self.shard.borrow().counters().add(Counter::LateMessagesMissed, sessions);
             tracing::warn!(
                 sessions,
                 "sessions that moved in a partition no longer wait for the messages of a silent node"

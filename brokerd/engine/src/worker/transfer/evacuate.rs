@@ -99,13 +99,11 @@ impl Workers {
     }
 
     /// Like [`Self::has_departing`], if this node may have the only copy of that session's messages.
-    #[doc(hidden)]
     pub async fn has_unreplicated_departures(&self) -> bool {
         self.any_worker(|shard| shard.takeovers().has_only_copies()).await
     }
 
     /// A number that grows while a long queue, such as a history, is on its way to another node.
-    #[doc(hidden)]
     pub async fn pages_sent(&self) -> u64 {
         self.call_each(|shard| shard.takeovers().pages_sent()).await.into_iter().sum()
     }

@@ -1,8 +1,8 @@
 //! Collects messages for a session that has moved here, but that reached its previous node. Then that node deletes the
 //! session.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Fetch;
-use counters::internal::Counter;
 use tokio::time::{Instant, sleep};
 
 use crate::worker::parts::takeover::TransferResult;
@@ -41,7 +41,7 @@ impl SessionFetcher {
         };
         catch_up::begin_catch_up(&self.shard, session, unreachable).await;
         let mut shard = self.shard.borrow_mut();
-        shard.counters().count_many(Counter::TakeoverFailed, u64::from(result.is_err()));
+        shard.counters().add(Counter::TakeoverFailed, u64::from(result.is_err()));
         if result == Err(TransferResult::Unfinished) {
             tracing::warn!(
                 client = &*self.client_id,

@@ -5,8 +5,8 @@
 use std::cell::RefMut;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
-use counters::internal::Counter;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::worker::handle::ShardHandle;
@@ -70,7 +70,7 @@ pub(crate) fn lane_of(shard: &ShardHandle, client_id: &str) -> Lane {
 pub(crate) async fn admit(shard: &ShardHandle, lane: Lane, until: Instant) -> Result<ConnectPermit, NotAdmitted> {
     let late = |_| Err(if current_service(shard).is_serving() { NotAdmitted::Busy } else { NotAdmitted::NoQuorum });
     timeout_at(until, await_permit(shard, lane)).await.unwrap_or_else(late).inspect_err(|refusal| {
-        shard.borrow().counters().count(match refusal {
+        shard.borrow().counters().inc(match refusal {
             NotAdmitted::NoQuorum => Counter::NoQuorumRefused,
             NotAdmitted::Busy => Counter::BusyRefused,
         });

@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Deletion, Epoch, Fetch, Fetched, Grant, Service};
-use counters::internal::Counter;
 use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::time::{Instant, sleep};
@@ -86,11 +86,11 @@ impl SessionFetcher {
                 if shard.sessions().find(&self.client_id).is_some() || shard.service() != Service::Degraded {
                     return Ok(());
                 }
-                shard.counters().count(Counter::NoQuorumRefused);
+                shard.counters().inc(Counter::NoQuorumRefused);
                 return Err(StoreError::Unavailable(SESSION_UNREACHABLE.into()));
             }
         }
-        self.shard.borrow().counters().count(Counter::TakeoverFailed);
+        self.shard.borrow().counters().inc(Counter::TakeoverFailed);
         Err(StoreError::Unavailable("the session is still on another node".into()))
     }
 

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Epoch;
-use counters::internal::Counter;
 use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::time::timeout;
@@ -128,7 +128,7 @@ pub(crate) async fn reserve_sid(
 pub(crate) async fn with_timeout<T>(shard: &ShardHandle, answer: impl Future<Output = T>) -> Result<T, StoreError> {
     let patience = shard.borrow().shared().settings.connect_timeout;
     timeout(patience, answer).await.map_err(|_| {
-        shard.borrow().counters().count(Counter::StoreLate);
+        shard.borrow().counters().inc(Counter::StoreLate);
         StoreError::Unavailable(format!("no data within {patience:?}"))
     })
 }

@@ -1,8 +1,8 @@
 //! Transfers a session to the node that its client has connected to, where nodes have separate stores. The session
 //! stays here until that node has it, and accepts late messages.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Fetch, Fetched, MovingMessage};
-use counters::internal::Counter;
 use mqtt::session::{Delivery, Moving, Stage};
 use platform::hash::HashMap;
 use store::{Store, StoreError};
@@ -94,7 +94,7 @@ async fn fill_page(shard: &ShardHandle, client_id: &str, mut draft: DraftPage, o
         }
     }
     if lost > 0 {
-        shard.borrow().counters().count_many(Counter::StoreLost, lost);
+        shard.borrow().counters().add(Counter::StoreLost, lost);
         tracing::warn!(lost, "queued messages of a session that is transferred were not found in the store");
     }
     page.is_last = !has_more && !is_cut;

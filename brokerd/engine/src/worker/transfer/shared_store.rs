@@ -290,7 +290,6 @@ async fn take_orphan(
 
 impl Workers {
     /// Whether a stored session may have a will, or jobs of a group. Only a node that has the session can end it then.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_have_messages_for_others(record: &SessionRecord) -> bool {
         record.will.is_some() || !former_groups::all_memberships(record).is_empty()

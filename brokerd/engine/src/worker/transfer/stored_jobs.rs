@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::message::SharedMessage;
 use store::{Store, StoreError};
 use tokio::time::sleep;
@@ -27,8 +27,8 @@ pub(crate) async fn hand_over(shard: ShardHandle, unread: UnreadJobs) {
         match jobs {
             Ok(jobs) => {
                 let lost = if unread.is_superseded { (unread.seqs.len() - jobs.len()) as u64 } else { 0 };
-                shard.borrow().counters().count_many(Counter::DeliveryDropped, lost);
-                shard.borrow().counters().count_many(Counter::DroppedSuperseded, lost);
+                shard.borrow().counters().add(Counter::DeliveryDropped, lost);
+                shard.borrow().counters().add(Counter::DroppedSuperseded, lost);
                 return ended_members::hand_over_stored(&mut shard.borrow_mut(), unread.id, jobs);
             }
             Err(error) if !has_failed => {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Fetch, Fetched, Grant};
-use counters::internal::Counter;
 use mqtt::session::Negotiated;
 use store::{Sid, Store, StoreError};
 use tokio::task::JoinSet;
@@ -142,7 +142,7 @@ impl SessionFetcher {
             TransferResult::Arrived => {}
             TransferResult::NotFound => self.shard.borrow_mut().drop_departing(&self.client_id),
             TransferResult::NoResponse | TransferResult::Unfinished => {
-                self.shard.borrow().counters().count(Counter::TakeoverFailed);
+                self.shard.borrow().counters().inc(Counter::TakeoverFailed);
                 tracing::warn!(
                     client = &*self.client_id,
                     node = transfer.node,

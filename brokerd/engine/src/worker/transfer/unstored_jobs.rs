@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::time::Reading;
-use counters::internal::Counter;
 use mqtt::Version;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
@@ -87,15 +87,17 @@ pub(crate) async fn write_copies(shard: ShardHandle) {
         jobs: (1..).zip(jobs.into_iter().map(|(_, job)| job)).collect(),
         is_safe: is_written && !placeholder.lacks_replica,
     });
-    shard.borrow().counters().count_many(Counter::JobCopiesRefused, unstored as u64);
+    shard.borrow().counters().add(Counter::JobCopiesRefused, unstored as u64);
     clean_members::end_write(&mut shard.borrow_mut(), written);
     drop(receipts);
 }
 
-/// Whether a stopping worker has written a placeholder, or wills that it could not route.
-#[must_use]
-pub fn has_saved_jobs(workers: &Workers) -> bool {
-    workers.has_saved_jobs.load(Ordering::Acquire)
+impl Workers {
+    /// Whether a stopping worker has written a placeholder, or wills that it could not route.
+    #[must_use]
+    pub fn has_saved_jobs(&self) -> bool {
+        self.has_saved_jobs.load(Ordering::Acquire)
+    }
 }
 
 struct Placeholder {

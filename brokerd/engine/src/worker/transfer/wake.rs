@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::session::Negotiated;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -47,7 +47,7 @@ pub(crate) async fn admit(
     let messages = queued.min(MAX_WAKING_MESSAGES / 4) as u32;
     let waking = shard.borrow_no_clock().takeovers_mut().connect_queues().waking();
     let Ok(Ok(permit)) = timeout_at(until, waking.acquire_many_owned(messages)).await else {
-        shard.borrow().counters().count(Counter::BusyRefused);
+        shard.borrow().counters().inc(Counter::BusyRefused);
         return Err(NotAdmitted::Busy);
     };
     let (ended_tx, ended_rx) = oneshot::channel();

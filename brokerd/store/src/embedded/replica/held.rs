@@ -10,7 +10,7 @@ use mqtt::session::Granted;
 use parking_lot::Mutex;
 
 use super::moved::MovedMessages;
-use super::outgoing::{Next, RowChunk};
+use super::outgoing::RowChunk;
 use super::rows;
 use crate::backend::{Delayed, Page, SessionHead, Stored};
 use crate::embedded::drive::DiskEngine;
@@ -51,11 +51,6 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
     }
     /// Refuses all further chunks. Returns the last clock offset (`ahead`).
     fn seal(&self) -> Result<i64, StoreError>;
-    /// See [`crate::Backend::empty_log`].
-    #[doc(hidden)]
-    fn empty_log(&self) -> Result<(), StoreError> {
-        Ok(())
-    }
     /// Sessions after `after`, with their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
     /// The subscriptions of `limit` sessions after `after`. The cost does not depend on the queue lengths.
@@ -105,11 +100,6 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
     fn set_stale(&self) -> Result<(), StoreError> {
         Ok(())
     }
-    /// The rows of a table after a key, for [`crate::Store::refill`], and the next position. The first table is 0.
-    #[deprecated(note = "use `sessions`, `fetch`, `delayed` and `notes`")]
-    fn rows(&self, _table: usize, _after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
-        Err(StoreError::Down("only the replicas of `DiskReplicas` have rows".into()))
-    }
 }
 
 /// The storage for a node's replicas. All calls may block.
@@ -120,7 +110,6 @@ pub trait Replicas: Send + Sync {
     fn open(&self, name: &str) -> Result<Box<dyn ReplicaStore>, StoreError>;
     /// Deletes a replica that is not open.
     fn remove(&self, name: &str) -> Result<(), StoreError>;
-    #[doc(hidden)]
     fn rename(&self, _name: &str, _to: &str) -> Result<(), StoreError> {
         Err(StoreError::Down("only the replicas of `DiskReplicas` can be renamed".into()))
     }
@@ -260,10 +249,6 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         self.moved().is_none().then_some(written)
     }
 
-    fn empty_log(&self) -> Result<(), StoreError> {
-        self.store.engine.empty_log()
-    }
-
     fn seal(&self) -> Result<i64, StoreError> {
         self.stream.lock().is_sealed = true;
         Ok(rows::read_number(&self.store.engine, COMPLETE)?.unwrap_or(0).cast_signed())
@@ -334,9 +319,5 @@ impl<E: Engine> ReplicaStore for Replica<E> {
         self.store.engine.remove(&mut batch, Table::Sessions, &[MOVED_COMMITS]);
         self.store.engine.commit(batch, true)?;
         self.read_commits()
-    }
-
-    fn rows(&self, table: usize, after: Option<&[u8]>) -> Result<(Vec<u8>, Next), StoreError> {
-        rows::read_page(&self.store.engine, table, after)
     }
 }

@@ -1,7 +1,6 @@
 //! Replicates a node's sessions to another node. The owner sends every changed row, and the replica node writes it into
 //! a separate store. This module has no network or membership logic.
 
-mod deprecated;
 #[cfg(test)]
 mod failures;
 mod held;

@@ -17,7 +17,6 @@ use crate::record::Sid;
 
 /// The messages that were moved from a replica into the importer's store, and now exist only there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MovedMessages {
     /// The last shared message.
     pub body: Option<MessageId>,

@@ -12,7 +12,6 @@ use crate::error::StoreError;
 pub const SET_ASIDE_MARK: &str = ".set-aside.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SetAsideReason {
     /// The cluster has continued with an older copy.
     Newer,
@@ -37,7 +36,6 @@ impl SetAsideReason {
 }
 
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SetAsideStore {
     /// That of the replica.
     pub id: String,

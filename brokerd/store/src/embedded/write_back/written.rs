@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use counters::internal::Counter;
+use counters::Counter;
 use platform::hash::HashMap;
 
 use super::key::{Position, Series};

@@ -9,9 +9,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use brokerd_access::auth::{split_client_id, tenant_client_id};
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::time::wall_millis;
-use counters::internal::Counter;
 use mqtt::Time;
 use mqtt::session::Closing;
 use platform::hash::QualityState;
@@ -28,7 +27,6 @@ const MAX_TEXT_BYTES: usize = 250;
 
 /// A connect, a disconnect, a refused login, or the end of a session that had messages.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ConnectionEvent {
     /// Milliseconds since 1970. For repeated refusals, the last time.
     pub at: u64,
@@ -221,7 +219,7 @@ impl ConnectionLog {
     }
 
     fn count_evictions(&self, count: u64) {
-        self.counters.count_many(Counter::ConnectionLogEvicted, count);
+        self.counters.add(Counter::ConnectionLogEvicted, count);
     }
 
     /// The events of a client, and since when they are complete. They include the refusals of its own id whose tenant was

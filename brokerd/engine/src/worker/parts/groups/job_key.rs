@@ -43,7 +43,7 @@ pub(crate) fn attach(job: &SharedMessage, key: u64) -> SharedMessage {
     let mut properties = Vec::with_capacity(others.len() + 64);
     put_user_property(&mut properties, PROPERTY_NAME, &value);
     properties.extend_from_slice(others);
-    Arc::new(mqtt::internal::with_properties(job, &properties))
+    Arc::new(job.with_properties(&properties))
 }
 
 /// Undoes [`attach`], because older nodes count the key towards `mqtt.max_packet_size`.

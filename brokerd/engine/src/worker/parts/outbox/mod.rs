@@ -146,7 +146,7 @@ impl Outbox {
         self.stored.insert(self.last, !matches!(receivers, Receivers::Group(_)));
         let mut message = (**message).clone();
         if is_sent_once(message.id) {
-            mqtt::internal::mark_unrepeatable(&mut message); // its new id does not show that
+            message.mark_unrepeatable(); // its new id does not show that
         }
         message.id = outbox_id(self.origin, self.worker, self.last);
         let (expires_at, message) = (records::expiry(&message, clock), Arc::new(message));

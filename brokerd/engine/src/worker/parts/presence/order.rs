@@ -1,9 +1,8 @@
 //! Keeps the events about a client in order. The node drops late events when they come in, but two threads can pass that
 //! check in one order and reach a worker in the other.
 
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::{Epoch, Recent, event_order};
-use counters::internal::Counter;
 use mqtt::MessageId;
 
 /// For the hash of each client id, the latest connection of which this worker has delivered an event.
@@ -22,7 +21,7 @@ impl EventOrder {
         let Some((epoch, _)) = event_order(id) else { return true };
         let latest = self.0.get(&id.origin).map_or(epoch, |known| epoch.max(*known));
         self.0.note(id.origin, latest);
-        counters.count_many(Counter::LateEvents, u64::from(latest != epoch));
+        counters.add(Counter::LateEvents, u64::from(latest != epoch));
         latest == epoch
     }
 }
@@ -41,6 +40,6 @@ mod tests {
             events.map(|(client, epoch, number)| order.admits(event_id(client, Epoch(epoch), number), &counters));
         assert_eq!(admitted, [true, true, false, true, true]);
         assert!(order.admits(will_id("a", Epoch(1)), &counters));
-        assert_eq!(counters.value(Counter::LateEvents), 1);
+        assert_eq!(counters.get(Counter::LateEvents), 1);
     }
 }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use brokerd_base::metrics::Counters;
+use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::NodeTag;
-use counters::internal::Counter;
 use mqtt::MessageId;
 use mqtt::session::{CopyId, Delivery, Session};
 use platform::hash::HashMap;
@@ -137,7 +136,7 @@ impl Arrivals {
     pub(crate) fn is_duplicate(&mut self, session: SessionHandle, copy: CopyId, counters: &Counters) -> bool {
         let Some(arrival) = self.get_mut(session).filter(|_| copy.0.sequence != 0) else { return false };
         let noted = arrival.seen.insert(copy);
-        counters.count_many(Counter::DuplicateFilterFull, u64::from(noted == InsertResult::Unrecorded));
+        counters.add(Counter::DuplicateFilterFull, u64::from(noted == InsertResult::Unrecorded));
         noted == InsertResult::Duplicate
     }
 
@@ -270,7 +269,7 @@ impl Arrival {
     /// Records the messages that a session has brought from a shared store. Once its client has acknowledged them, the
     /// store no longer shows them, but their sender may still hold them for another node.
     pub(crate) fn record_loaded(&mut self, session: &Session) {
-        let bodies = mqtt::session::internal::sized_messages(session).filter_map(|(_, _, body)| body);
+        let bodies = session.sized_messages().filter_map(|(_, _, body)| body);
         // A job may leave the session and return.
         for delivery in bodies.filter(|delivery| delivery.shared.is_none()) {
             self.seen.insert(delivery.copy_id()); // a full filter is counted with the next delivery

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use brokerd_base::registry::{Audience, Epoch, is_from_outbox};
 use mqtt::MessageId;
 use platform::hash::HashMap;
-use store::internal::session_has;
-use store::{Delayed, Receipts};
+use store::{Delayed, Receipts, session_has};
 
 use crate::worker::parts::takeover::seen::{DuplicateFilter, InsertResult};
 use crate::worker::sessions::ids::worker_for_id;

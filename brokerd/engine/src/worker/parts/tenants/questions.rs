@@ -12,14 +12,12 @@ const MAX_PER_TENANT: usize = 1024;
 
 /// What other nodes have of a tenant and one of its clients.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ConnectionUsage {
     pub is_connected: bool,
     /// `None` if a node has not answered.
     pub connections: Option<u64>,
 }
 
-#[non_exhaustive]
 pub struct ConnectionQuestion {
     pub tenant: String,
     pub client_id: Arc<str>,

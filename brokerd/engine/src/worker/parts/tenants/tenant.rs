@@ -11,7 +11,6 @@ use crate::listener::SharedBucket;
 
 /// What one node knows about a tenant. The counters begin at the start of the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TenantUsage {
     pub name: String,
     /// For the whole cluster.

@@ -1,7 +1,7 @@
 //! Sessions of a failed node in a shared store: which ones this node adopts.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Boxed, Claim as WireClaim, ClusterRegistry, Epoch, Grant, LocalSessions, Loss, Refusal};
-use counters::internal::Counter;
 use store::{Batch, Claim, Op, SessionHead, Settings, Store};
 
 use super::moving::session;

@@ -1,6 +1,6 @@
 //! Publishers that are faster than their subscribers.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use super::packets::*;
 use super::*;

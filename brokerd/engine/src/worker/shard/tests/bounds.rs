@@ -1,6 +1,6 @@
 //! Limits on the memory of a client that does not read, or that sends incomplete packets.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use super::packets::*;
 use super::*;

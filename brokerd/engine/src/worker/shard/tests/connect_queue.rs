@@ -1,8 +1,8 @@
 //! CONNECTs of persistent sessions wait for each other in a cluster with replicas.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::Service;
 use brokerd_base::router::{Outbound, PeerSet, PeerSlot, Ticket};
-use counters::internal::Counter;
 use parking_lot::Mutex;
 
 use super::*;
@@ -29,9 +29,6 @@ impl Forward for MockService {
         PeerSet::default()
     }
     fn forward(&self, _: PeerSlot, _: &mut Vec<Outbound>) {}
-    fn peers_resume_fan_outs(&self) -> bool {
-        true
-    }
     fn is_congested(&self) -> bool {
         false
     }
@@ -44,7 +41,7 @@ fn connect_waits_in_queue_until_timeout() {
     let node = Node::with_forward(&set, |_| view.clone());
     let head = node.call(0, |shard| shard.takeovers.connect_queues().lane(Lane::Other).head_lock_and_notify().0);
     let refused =
-        || node.call(0, |shard| [Counter::BusyRefused, Counter::NoQuorumRefused].map(|it| shard.counters.value(it)));
+        || node.call(0, |shard| [Counter::BusyRefused, Counter::NoQuorumRefused].map(|it| shard.counters.get(it)));
     let connect = || {
         let mut socket = TcpStream::connect(node.address).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

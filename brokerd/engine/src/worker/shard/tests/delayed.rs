@@ -1,7 +1,7 @@
 //! Due messages stay in the store until all receivers have them.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, stored_will_id, will_id};
-use counters::internal::Counter;
 use store::{Settings, Store};
 
 use super::packets::*;

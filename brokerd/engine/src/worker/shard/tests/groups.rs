@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 
 use super::packets::*;
 use super::*;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Boxed, Claim, Epoch, Grant, LastWill, Refusal};
-use counters::internal::Counter;
 use store::{Batch, Op, Settings, Store};
 use tokio::sync::Semaphore;
 
@@ -236,7 +236,7 @@ fn stop_gives_wills_with_equal_epochs_their_own_rows() {
         node.call(worker, move |shard| shard.sessions.by_id_mut(client_id).unwrap().will_epoch = Epoch(7));
     }
     node.runtime.block_on(async {
-        crate::internal::store_clean_wills(&node.workers).await;
+        node.workers.store_clean_wills().await;
         store.flush().await.unwrap();
     });
     let rows = || node.runtime.block_on(store.scan_delayed(None, 10)).unwrap().items.len();

@@ -207,7 +207,7 @@ impl Node {
         (count.total, count.connected)
     }
 
-    fn metric(&self, metric: counters::internal::Counter) -> u64 {
+    fn metric(&self, metric: brokerd_base::metrics::Counter) -> u64 {
         self.metrics.totals()[metric as usize].1
     }
 

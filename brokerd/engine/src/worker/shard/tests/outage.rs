@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use store::{Settings, State, Store};
 use tokio::sync::Semaphore;
 

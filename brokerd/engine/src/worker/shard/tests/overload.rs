@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use tokio::time::Instant;
 
 use super::packets::*;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::{GroupDelivery, Mailboxes, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket};
-use counters::internal::Counter;
 use parking_lot::Mutex;
 
 use super::packets::*;

@@ -80,7 +80,7 @@ fn packets_after_disconnect_are_ignored() {
     client.send([publish(V5, Q0, 0, "before"), disconnect(0, None), publish(V5, Q0, 0, "behind")].concat());
     assert_eq!(client.next(), None);
     node.wait_until("gone, and its message there", || {
-        node.session_counts() == (1, 1) && node.metric(counters::internal::Counter::MessagesSent) > 0
+        node.session_counts() == (1, 1) && node.metric(brokerd_base::metrics::Counter::MessagesSent) > 0
     });
     assert_eq!(watcher.until_pong(), ["PUBLISH t=before q0"]);
 }
@@ -103,7 +103,7 @@ fn violation_closes_and_sends_will() {
         assert_eq!((client.line(), client.next()), (line.into(), None), "{fault:02x?}");
         assert_eq!(watcher.line(), "PUBLISH will=w q0");
     }
-    assert_eq!(node.metric(counters::internal::Counter::ProtocolErrors), 4);
+    assert_eq!(node.metric(brokerd_base::metrics::Counter::ProtocolErrors), 4);
 }
 
 #[test]

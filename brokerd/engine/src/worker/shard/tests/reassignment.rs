@@ -1,8 +1,7 @@
 //! Messages of departed shared group members stay in the store until other members have them.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Outbound, Outcome, PeerSet, PeerSlot, Ticket, Weight};
-use counters::internal::Counter;
-use mqtt::session::internal::undelivered;
 use parking_lot::Mutex;
 use store::{Settings, Store};
 
@@ -181,7 +180,7 @@ fn departed_members_message_waits_for_down_peer() {
 fn job_returns_to_a_member_under_a_new_identity() {
     let node = Node::with_store(memory());
     let [first, second] = ["leaver", "other"].map(|prefix| node.client_id_on_worker(1, prefix));
-    let job_of = |id| node.with_entry(id, |entry| undelivered(&entry.session).next().map(|it| it.message.id)).flatten();
+    let job_of = |id| node.with_entry(id, |entry| entry.session.undelivered().next().map(|it| it.message.id)).flatten();
     let leaver = member(&node, 1);
     let before = job_of(first).unwrap();
     let mut other = node.client(Connect { client_id: second, ..Connect::persistent(V5) });

@@ -1,6 +1,6 @@
 //! Revoked permissions, and the messages that are already queued for the affected clients.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use mqtt::packet::Subscription;
 use mqtt::session::Delivery;
 use store::{Settings, Store, Stored};

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{self, Boxed, Epoch, Grant, Loss, Refusal, RelayResult, Relayed};
-use counters::internal::Counter;
 use mqtt::{Message, MessageId};
 use store::{Batch, Body, Claim, Entry, Op, Settings, Store};
 use tokio::sync::{Semaphore, oneshot};

@@ -1,9 +1,8 @@
 //! Many offline sessions: a message reaches them in slices, and they wake a few at a time.
 
+use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Loss, Service};
-use counters::internal::Counter;
-use store::internal::session_has;
-use store::{Note, Receipts, Settings, Store};
+use store::{Note, Receipts, Settings, Store, session_has};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::connect_queue::{MockService, REPLICAS};
@@ -164,7 +163,7 @@ fn store_knows_who_has_a_sliced_qos_2_message() {
         assert_eq!(fleet.stored_entries(), expected);
     };
     check(0);
-    let last = fleet.ids.iter().copied().max_by_key(|id| store::internal::fan_out_position(id)).unwrap();
+    let last = fleet.ids.iter().copied().max_by_key(|id| store::fan_out_position(id)).unwrap();
     node.call(0, move |shard| shard.catch_up(shard.sessions.find(last).unwrap()));
     check(1);
     for expected in [3, 5] {

@@ -200,7 +200,7 @@ fn full_store_pauses_subscribing_client() {
     }
     settle();
     assert_eq!(batch_counters(&node).1, waiting, "what it sends then stays in its socket");
-    assert!(node.metric(counters::internal::Counter::StorePaused) > 0);
+    assert!(node.metric(brokerd_base::metrics::Counter::StorePaused) > 0);
     drop(held);
     for id in 1..=asked + 100 {
         let line = client.line();

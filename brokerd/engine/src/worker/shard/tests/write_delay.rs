@@ -1,6 +1,6 @@
 //! The write delay: a publisher's PUBACK follows that of the subscriber, or else the write.
 
-use counters::internal::Counter;
+use brokerd_base::metrics::Counter;
 use store::{Settings, Store};
 use tokio::sync::Semaphore;
 

@@ -21,9 +21,7 @@ const SCAN_LIMIT: u32 = 16_384;
 const ITEM_OVERHEAD: usize = 256;
 
 /// A page of the offline sessions of this node.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct MovableSessions {
     /// For [`Workers::hand_over_batch`].
     pub batch: Vec<Owned>,
@@ -97,7 +95,6 @@ pub(crate) async fn delete_moved(shard: ShardHandle, sessions: Vec<Owned>) -> Ve
     if serve::await_commit(&shard).await { deletions } else { Vec::new() }
 }
 
-#[doc(hidden)]
 impl Workers {
     /// Lists up to `limit` offline sessions of clients.
     pub async fn movable(&self, Cursor { worker, place }: Cursor, limit: usize) -> MovableSessions {

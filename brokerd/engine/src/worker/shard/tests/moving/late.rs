@@ -38,7 +38,7 @@ fn busy_owner_keeps_late_messages() {
     let node = node_in_cluster(&others, None);
     let mut client = node.client(persistent_connect());
     assert_eq!(
-        node.call(node.worker_of("panel"), |shard| shard.counters.value(counters::internal::Counter::TakeoverFailed)),
+        node.call(node.worker_of("panel"), |shard| shard.counters.get(brokerd_base::metrics::Counter::TakeoverFailed)),
         0,
         "CONNACK has waited"
     );
