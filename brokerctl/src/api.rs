@@ -28,7 +28,7 @@ use tower::service_fn;
 use crate::args::GlobalArgs;
 use crate::encrypted;
 use crate::failure::Failure;
-use crate::text::printable;
+use files::words::printable;
 
 /// An answer can have a retained message of the largest size in MQTT.
 const MAX_ANSWER_BYTES: usize = 257 << 20;

@@ -5,7 +5,7 @@ use std::io::Write;
 use proto::lists::Value;
 
 use crate::failure::Failure;
-use crate::text::printable;
+use files::words::printable;
 
 /// Writes one line. Missing values become empty cells, and times have the format of RFC 3339.
 pub(crate) fn line<'a>(out: &mut dyn Write, cells: impl Iterator<Item = Value<'a>>) -> Result<(), Failure> {

@@ -1,11 +1,10 @@
 use std::error::Error;
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 use proto::admin::Silent;
 use tonic::{Code, Status};
 
-use crate::text::printable;
+use files::words::printable;
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -76,6 +75,15 @@ impl From<io::Error> for Failure {
             return Self::Closed;
         }
         Self::Failed(format!("cannot write the output: {error}"))
+    }
+}
+
+impl From<migrate::Error> for Failure {
+    fn from(error: migrate::Error) -> Self {
+        match error {
+            migrate::Error::Usage(why) => Self::Usage(why),
+            migrate::Error::Failed(why) => Self::Failed(why),
+        }
     }
 }
 

@@ -5,7 +5,8 @@ use std::io::Write;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::text::{escaped, printable, wrapped};
+use crate::text::{escaped, wrapped};
+use files::words::printable;
 
 pub(crate) fn json(out: &mut dyn Write, value: &impl Serialize) -> Result<(), Failure> {
     Ok(writeln!(out, "{}", escaped(&serde_json::to_string_pretty(value)?))?)

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::text::printable;
+use files::words::printable;
 
 /// Deeper JSON is not indented further, or its output would grow with the square of its size.
 const MAX_INDENT: usize = 20;

@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::path::Path;
 
+use files::words::quoted;
+
 use crate::failure::Failure;
 
 /// Maximum size of a file with rules, in bytes.
@@ -24,7 +26,3 @@ pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
     Ok(files::lines(&text).map(|(_, line)| line.to_owned()).collect())
 }
 
-/// A topic or a name as one word of a rule.
-pub(crate) fn quoted(word: &str) -> String {
-    format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
-}

@@ -9,7 +9,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::csv;
 use crate::failure::Failure;
-use crate::text::printable;
+use files::words::printable;
 
 const CHUNK_ROWS: usize = 1000;
 /// Maximum number of characters shown in a cell. A client id may have 65,535, and would make every other line as long.

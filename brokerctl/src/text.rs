@@ -3,29 +3,9 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-/// Escapes characters that could control a terminal, because clients choose their ids and topics.
-pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    let is_plain = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
-    if is_plain || !text.chars().any(files::is_hidden) {
-        return Cow::Borrowed(text);
-    }
-    let mut safe = String::with_capacity(text.len() + 8);
-    for c in text.chars() {
-        if files::is_hidden(c) {
-            safe.extend(c.escape_unicode());
-        } else {
-            safe.push(c);
-        }
-    }
-    Cow::Owned(safe)
-}
+use files::words::printable;
 
-/// The name as one word of a command that the user can paste.
-pub(crate) fn shell_quote(name: &str) -> String {
-    let name = printable(name);
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:/@%+=,".contains(c);
-    if name.chars().all(is_plain) { name.into_owned() } else { format!("'{}'", name.replace('\'', "'\\''")) }
-}
+
 
 /// Wraps the text into lines of this width. A longer word gets its own line.
 pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
@@ -49,11 +29,6 @@ pub(crate) fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
-/// `1 key` or `2 keys`.
-pub(crate) fn pluralize(count: impl Display, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}
 
 /// Escapes characters that could control a terminal, without changing the document's meaning. Invisible characters
 /// except line ends occur only within strings. There, all control characters of ASCII except DEL are escaped already.

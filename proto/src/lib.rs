@@ -12,7 +12,6 @@ pub mod endpoint;
 pub mod job_recording;
 #[cfg(feature = "lists")]
 pub mod lists;
-pub mod passwords;
 pub mod settings;
 /// Frames between nodes.
 pub mod peer {

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use ring::digest::{SHA256, digest};
-use ring::{hmac, pbkdf2};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{hmac, pbkdf2};
 
 #[must_use]
 pub fn client_first(name: &str) -> String {

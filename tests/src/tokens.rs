@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
-use ring::hmac;
+use aws_lc_rs::hmac;
 use serde_json::{Map, Value, json};
 use tempfile::TempDir;
 

@@ -18,7 +18,8 @@ use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::{non_empty, printable};
+use crate::text::non_empty;
+use files::words::printable;
 use crate::time::{millis, since_epoch};
 
 /// Manage administrators and their tokens or passwords

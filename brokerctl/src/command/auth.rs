@@ -13,7 +13,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Reload users and access rules from their files
 #[derive(Debug, Subcommand)]

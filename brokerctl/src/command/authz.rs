@@ -19,7 +19,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::{non_empty, printable};
+use crate::text::non_empty;
+use files::words::printable;
 
 /// Explain and change the access rules for topics
 #[derive(Debug, Subcommand)]

@@ -14,7 +14,7 @@ use super::conf::keys::DeleteFlags;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Add, show, test and repair the bridges to other brokers, webhooks, databases and Kafka
 ///

@@ -17,7 +17,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use crate::text::{pluralize, printable, wrapped};
+use files::words::{pluralize, printable};
+use crate::text::wrapped;
 use crate::time::millis;
 
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;

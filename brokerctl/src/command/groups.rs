@@ -140,7 +140,7 @@ async fn show(session: &mut CommandContext<'_>, name: String, tenant: String) ->
         return json(session.out, &group);
     }
     for rule in &group.rules {
-        writeln!(session.out, "{}", crate::text::printable(rule))?;
+        writeln!(session.out, "{}", files::words::printable(rule))?;
     }
     Ok(())
 }

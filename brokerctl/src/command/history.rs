@@ -16,7 +16,7 @@ use crate::args::topic_filter;
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::session::CommandContext;
-use crate::text::pluralize;
+use files::words::pluralize;
 use crate::time::{millis, rfc3339, since_epoch};
 
 const TERMINAL_ROWS: u64 = 100;

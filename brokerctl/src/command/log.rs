@@ -12,7 +12,7 @@ use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 use crate::time::{millis, rfc3339};
 
 /// Show or set the log level of nodes

@@ -145,7 +145,7 @@ pub(crate) enum Command {
     Trace(trace::Trace),
     Passwd(passwd::Passwd),
     #[command(subcommand)]
-    Migrate(migrate::Migrate),
+    Migrate(::migrate::Migrate),
     #[command(subcommand)]
     Bench(Box<bench::Bench>),
     Completions(completions::Completions),
@@ -191,7 +191,7 @@ impl Command {
             Self::Log(log) => log.run(session).await,
             Self::Trace(trace) => trace.run(session).await,
             Self::Passwd(passwd) => passwd.run(session),
-            Self::Migrate(migrate) => migrate.run(session),
+            Self::Migrate(command) => migrate::run(command, session),
             Self::Bench(bench) => bench::run(&bench, session),
             Self::Completions(completions) => completions.run(session, Args::command()),
         }

@@ -9,7 +9,7 @@ use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Drain a node for maintenance, or raise the log level
 ///

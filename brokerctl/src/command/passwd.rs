@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 use file::Change;
 use input::MAX_LENGTH;
 

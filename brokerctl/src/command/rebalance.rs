@@ -17,7 +17,7 @@ use crate::drain::{self, DrainRow, NodeReports};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 pub(super) use plan::overloaded_node;
 use plan::{ClientMove, SessionTransfer, Thresholds, split_names};
 

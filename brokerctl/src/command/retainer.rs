@@ -14,11 +14,10 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::{json, print_key_values};
-use crate::payload;
+use crate::{payload, sparkplug_views};
 use crate::session::CommandContext;
-use crate::sparkplug_views;
 use crate::table::{self, Layout};
-use crate::text::{pluralize, printable};
+use files::words::{pluralize, printable};
 
 /// List, show and remove retained messages
 #[derive(Debug, Subcommand)]

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 use crate::lists::{self, ListOptions};
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::pluralize;
+use files::words::pluralize;
 
 /// Route changes arrive within this time. A difference that lasts longer is an error.
 const SETTLE_TIME: Duration = Duration::from_secs(1);

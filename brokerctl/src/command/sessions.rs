@@ -9,7 +9,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// List, show and delete sessions
 #[derive(Debug, Subcommand)]

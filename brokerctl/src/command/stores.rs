@@ -16,7 +16,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 const PROGRESS_BYTES: u64 = 64 << 20;
 

@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// List, add and remove subscriptions
 #[derive(Debug, Subcommand)]

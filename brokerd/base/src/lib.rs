@@ -9,6 +9,7 @@ pub mod http_client;
 pub mod legacy;
 pub mod limits;
 mod log_limit;
+mod log_text;
 pub mod metrics;
 mod mode;
 pub mod notify;
@@ -28,6 +29,7 @@ pub mod trace;
 
 pub use background::{BackgroundThread, lower_priority};
 pub use log_limit::LogLimit;
+pub use log_text::escape_for_log;
 pub use mode::ClusterMode;
 pub use shares::{Shares, share_of};
 pub use tasks::{Aborted, blocking, blocking_future, boxed};

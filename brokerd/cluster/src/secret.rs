@@ -4,7 +4,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ring::{hkdf, hmac};
+use aws_lc_rs::{hkdf, hmac};
 
 /// Identifies a cluster secret in datagrams and for people. Reveals no more about the secret than a sealed datagram
 /// does.

@@ -27,7 +27,7 @@ use brokerd_engine::listener::Listener;
 use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use queue::Limits;
-use ring::digest::SHA256;
+use aws_lc_rs::digest::SHA256;
 use runner::{Command, Runner};
 use status::Status;
 pub use status::{Phase, STARTING, State};
@@ -280,7 +280,7 @@ async fn stop_all(bridges: &[Arc<RunningBridge>]) {
 }
 
 fn digest(text: &str) -> u64 {
-    let hash = ring::digest::digest(&SHA256, text.as_bytes());
+    let hash = aws_lc_rs::digest::digest(&SHA256, text.as_bytes());
     hash.as_ref().iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use bytes::{Buf, BytesMut};
 use mqtt::codec::client::{self, ConnectOut, Connected, DISCONNECT, PINGREQ, ServerPacket};
 use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};

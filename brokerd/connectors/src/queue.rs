@@ -270,7 +270,7 @@ fn envelope_of(publish: &Publish<'_>, now: Time) -> Envelope {
 
 fn random_id() -> MessageId {
     let mut bytes = [0; 16];
-    let _ = ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes); // never fails on Linux
+    let _ = aws_lc_rs::rand::SecureRandom::fill(&aws_lc_rs::rand::SystemRandom::new(), &mut bytes); // never fails on Linux
     let number = u128::from_be_bytes(bytes);
     MessageId { origin: (number >> 64) as u64, worker: 0, sequence: number as u64 }
 }

@@ -1,7 +1,7 @@
 //! The state of a bridge, for operators. The list, the metrics and the alarms all read it.
 
 use bridge::{Counters, Direction, Health};
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use brokerd_base::time::wall_millis;
 use brokerd_config::Bridge;
 use brokerd_engine::worker::BridgeQueue;

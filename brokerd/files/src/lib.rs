@@ -11,6 +11,7 @@ mod text;
 pub mod tls;
 pub mod toml_limits;
 pub mod users;
+pub mod words;
 
 pub use quotes::is_well_quoted;
 pub use read::{Others, owner_warning, read, read_from, read_text};

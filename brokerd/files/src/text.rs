@@ -4,24 +4,17 @@ const BOM: char = '\u{feff}';
 ///
 /// # Errors
 /// Names the line with the first invalid byte, and says how to save the file.
-pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    let text = match bytes.as_slice() {
-        [0xFF, 0xFE, rest @ ..] => from_utf_16(rest, u16::from_le_bytes)?,
-        [0xFE, 0xFF, rest @ ..] => from_utf_16(rest, u16::from_be_bytes)?,
-        _ => {
-            String::from_utf8(bytes).map_err(|error| utf_8_error(error.as_bytes(), error.utf8_error().valid_up_to()))?
-        }
-    };
-    if let Some(at) = text.find('\0') {
-        let line = line_number(&text.as_bytes()[..at]);
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (text, encoding, is_invalid) = encoding_rs::UTF_8.decode(bytes);
+    let line_of = |wanted: char| text.find(wanted).map(|at| text[..at].matches('\n').count() + 1);
+    if is_invalid && let Some(line) = line_of(char::REPLACEMENT_CHARACTER) {
+        return Err(format!("is not {} text in line {line}: save it as UTF-8", encoding.name()));
+    }
+    if let Some(line) = line_of('\0') {
         return Err(format!("has a zero byte in line {line}: if it is a text file, save it as UTF-8"));
     }
     // Concatenated files can have a byte-order mark in the middle.
-    let text = if text.contains(BOM) { text.replace(BOM, "") } else { text };
-    if !text.contains('\r') {
-        return Ok(text);
-    }
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+    Ok(text.replace(BOM, "").replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// Returns trimmed lines with their numbers, without comments and empty lines.
@@ -46,23 +39,8 @@ pub fn hidden(text: &str) -> Option<String> {
     Some(format!("the invisible character U+{:04X}", u32::from(c)))
 }
 
-fn from_utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).collect();
-    let text = text.ok().filter(|_| rest.is_empty());
-    text.ok_or_else(|| "begins as UTF-16 but is not valid: save it as UTF-8".into())
-}
 
-fn utf_8_error(bytes: &[u8], at: usize) -> String {
-    let byte = bytes.get(at).copied().unwrap_or_default();
-    let line = line_number(&bytes[..at.min(bytes.len())]);
-    format!("is not UTF-8 text: byte 0x{byte:02X} in line {line}: save it as UTF-8")
-}
 
-/// The number of the line that continues after these bytes.
-fn line_number(before: &[u8]) -> usize {
-    before.iter().filter(|byte| **byte == b'\n').count() + 1
-}
 
 #[cfg(test)]
 mod tests {
@@ -85,7 +63,7 @@ mod tests {
             utf_16(&[0xFF, 0xFE], u16::to_le_bytes),
             utf_16(&[0xFE, 0xFF], u16::to_be_bytes),
         ] {
-            assert_eq!(decode(saved.clone()).unwrap(), text, "{saved:x?}");
+            assert_eq!(decode(&saved).unwrap(), text, "{saved:x?}");
         }
     }
 
@@ -105,12 +83,12 @@ mod tests {
     #[test]
     fn invalid_text_is_refused_with_line() {
         for (saved, wanted) in [
-            (b"a\nb\xE4\n".to_vec(), "byte 0xE4 in line 2: save it as UTF-8"),
+            (b"a\nb\xE4\n".to_vec(), "is not UTF-8 text in line 2: save it as UTF-8"),
             (b"a\0b\0".to_vec(), "zero byte in line 1"),
             (vec![0xFF, 0xFE, b'a'], "save it as UTF-8"),
             (vec![0xFF, 0xFE, 0x00, 0xD8, b'a', 0], "save it as UTF-8"),
         ] {
-            let why = decode(saved).unwrap_err();
+            let why = decode(&saved).unwrap_err();
             assert!(why.contains(wanted), "{why}");
         }
     }

@@ -133,7 +133,7 @@ impl File {
     pub(super) fn answer(&'static self, headers: &HeaderMap) -> Answer {
         let gzipped = accepts_gzip(headers).then(|| self.gzipped()).flatten();
         let bytes = gzipped.unwrap_or(self.bytes);
-        let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes);
         let tag = format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..12]));
         let is_known = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
         let mut answer = if is_known {

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use brokerd_admin::grpc::Role;
-use ring::hmac;
-use ring::rand::SystemRandom;
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
 
 /// Limit for the file in bytes, enough for about ten thousand keys.
 const MAX_FILE_SIZE: u64 = 1 << 20;

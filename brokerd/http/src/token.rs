@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use brokerd_admin::grpc::Role;
 use parking_lot::Mutex;
-use ring::hmac;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 pub(super) const TTL_MS: u64 = 3_600_000;
 /// Tolerance for clock differences between nodes, in milliseconds.

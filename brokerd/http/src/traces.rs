@@ -11,7 +11,7 @@ use proto::admin::node_question::Question;
 use proto::admin::trace_field::Value as Field;
 use proto::admin::trace_order::What;
 use proto::admin::{TraceLine, TraceOrder};
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::sync::mpsc;

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::output::json;
 use crate::rules;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Table labels for the rules of client ids, of user names, and for those that apply to all clients.
 const CLIENT: &str = "client";

@@ -12,7 +12,7 @@ use crate::args::topic_filter;
 use crate::failure::Failure;
 use crate::lists;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// List, show, retry or drop the messages in a bridge's dead-letter queue
 ///

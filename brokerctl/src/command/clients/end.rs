@@ -11,7 +11,7 @@ use crate::api::{Api, GatheredAnswers, QueryScope};
 use crate::command::conf::change::confirm;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::{pluralize, printable};
+use files::words::{pluralize, printable};
 
 pub(super) async fn disconnect(session: &mut CommandContext<'_>, client_id: &str) -> Result<(), Failure> {
     let mut gathered = session.ask_cluster(Question::Disconnect(client_id.to_owned())).await?;

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::output::paragraph;
-use crate::text::{non_empty, printable, wrapped};
+use crate::text::{non_empty, wrapped};
+use files::words::printable;
 use crate::time::rfc3339;
 
 /// `None` if the node cannot answer. The caller's other output is still useful.

@@ -13,7 +13,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::payload;
 use crate::session::CommandContext;
-use crate::text::{escaped, pluralize, printable};
+use crate::text::escaped;
+use files::words::{pluralize, printable};
 
 const TERMINAL_ROWS: u64 = 100;
 /// A cell of a table shows less than this.

@@ -18,7 +18,8 @@ use crate::failure::Failure;
 use crate::lists;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::{non_empty, printable, shell_quote};
+use crate::text::non_empty;
+use files::words::{printable, shell_quote};
 use crate::time::rfc3339;
 
 #[derive(Serialize)]

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ForgetQuestion, Members, Nothing};
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +19,7 @@ use crate::drain::{self, NodeReports};
 use crate::failure::Failure;
 use crate::payload::hex;
 use crate::session::CommandContext;
-use crate::text::{pluralize, printable};
+use files::words::{pluralize, printable};
 
 /// Show members, join or leave a cluster, manage its secrets
 #[derive(Debug, Subcommand)]

@@ -14,7 +14,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// The node waits up to 5 s for the checks, and 15 s for the bridges and histories of all nodes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,7 +15,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use crate::text::{pluralize, printable, wrapped};
+use files::words::{pluralize, printable};
+use crate::text::wrapped;
 
 #[derive(Debug, Serialize)]
 struct NodeReload {

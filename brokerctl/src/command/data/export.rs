@@ -14,7 +14,7 @@ use crate::args::{Format, GlobalArgs};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 #[derive(Serialize)]
 struct ExportResult<'a> {

@@ -14,7 +14,7 @@ use proto::job_recording::{RECORDING_METRIC, RecordingStep};
 use crate::api::{Api, QueryScope};
 use crate::args::GlobalArgs;
 use crate::failure::Failure;
-use crate::text::printable;
+use files::words::printable;
 
 const VERSION: u32 = 2;
 /// After the first round, reading all nodes takes milliseconds. Hardly any session moves in that time.

@@ -15,7 +15,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// The management API takes no larger request. The limit for a rule is lower.
 const MAX_REQUEST: usize = 200 << 10;

@@ -5,7 +5,8 @@ use std::io::Write;
 use rules::{Report, ShownOutput};
 
 use crate::failure::Failure;
-use crate::text::{escaped, printable};
+use crate::text::escaped;
+use files::words::printable;
 
 const LABEL_WIDTH: usize = 11;
 

@@ -19,7 +19,7 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Show problems, suggested fixes and node status
 ///

@@ -8,7 +8,7 @@ use proto::admin::{Nothing, QueryTenant, QueryTenantPage, Setting};
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 /// Names a tenant that has rows of a list that was shown without `--tenant`. `count` reads their number.
 pub(crate) async fn print_hidden(

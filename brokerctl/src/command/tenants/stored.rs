@@ -17,7 +17,7 @@ use crate::command::conf::keys::{OtherKeys, single};
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

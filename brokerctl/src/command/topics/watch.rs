@@ -16,11 +16,10 @@ use crate::args::{Format, duration, topic_filter};
 use crate::command::top::terminal::Terminal;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::payload;
+use crate::{payload, sparkplug_views};
 use crate::session::CommandContext;
-use crate::sparkplug_views;
 use crate::table::{self, Layout};
-use crate::text::printable;
+use files::words::printable;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Short, so that an unresponsive node does not make the watch expire on the other nodes.

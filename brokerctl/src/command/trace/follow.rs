@@ -19,7 +19,7 @@ use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 use crate::time::millis;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -6,7 +6,8 @@ use proto::admin::TraceLine;
 use proto::admin::trace_field::Value;
 use serde_json::Map;
 
-use crate::text::{escaped, printable};
+use crate::text::escaped;
+use files::words::printable;
 use crate::time::rfc3339;
 
 /// `TIME NODE CLIENT EVENT PACKET name=value ...`

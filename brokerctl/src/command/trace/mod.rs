@@ -18,7 +18,7 @@ use crate::args::Format;
 use crate::command::tenants::hints::print_id_hint;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::printable;
+use files::words::printable;
 use follow::Reader;
 use request::{Limits, TraceRows, canonical_kind, query_traces};
 use start::Start;

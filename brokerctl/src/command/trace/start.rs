@@ -10,7 +10,7 @@ use crate::args::duration;
 use crate::command::tenants::hints::print_id_hint;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::shell_quote;
+use files::words::shell_quote;
 
 /// Other subjects are refused by the broker.
 const KINDS: [&str; 4] = ["client", "user", "topic", "address"];

@@ -17,7 +17,7 @@ use crate::api::{Api, ensure_replicated};
 use crate::command::names::require_groups;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use crate::text::pluralize;
+use files::words::pluralize;
 
 /// Enough for millions of names.
 const MAX_FILE_SIZE: u64 = 64 << 20;

@@ -14,7 +14,8 @@ use crate::command::names::{require_groups, require_tenant, require_token_user};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use crate::text::{non_empty, pluralize, printable};
+use crate::text::non_empty;
+use files::words::{pluralize, printable};
 
 /// The tenant of a name: see `listeners.KIND.NAME.tenant`.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use files::pem;
 use proto::admin::IdentityOrder;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use super::scram;
 use crate::command::passwd::ask_and_hash;

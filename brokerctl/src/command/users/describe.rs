@@ -2,7 +2,7 @@
 
 use proto::admin::{IdentityAbout, IdentityOrder};
 
-use crate::text::pluralize;
+use files::words::pluralize;
 
 /// The properties of a user that differ, with their new values.
 pub(super) fn differences(before: &IdentityAbout, now: &IdentityAbout) -> String {

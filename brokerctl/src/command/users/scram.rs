@@ -7,8 +7,8 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use proto::admin::ScramQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use ring::digest::{SHA256, digest};
-use ring::{hmac, pbkdf2};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{hmac, pbkdf2};
 use stringprep::saslprep;
 
 use crate::api::Api;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use brokerd_config::{AuthBackend, AuthBody, AuthTarget, BackendKind, Listener};
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use rules::{Filling, NamedTemplate};
 
 use super::Policy;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use brokerd_config::MAX_CLIENT_ATTRIBUTES;
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 use brokerd_base::metrics::Counter;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use ring::{hmac, rand};
+use aws_lc_rs::{hmac, rand};
 
 pub(super) type CacheTag = [u8; 32];
 

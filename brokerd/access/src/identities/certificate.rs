@@ -2,7 +2,7 @@
 
 use files::pem::Facts;
 use proto::identities::{Credential, Row};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use super::credential::Kind;
 use super::{Identities, Key, is_valid_at};

@@ -133,7 +133,7 @@ pub type NodeResults = Vec<NodeResult>;
 
 /// The first 8 bytes of the SHA-256 of these parts. Nodes store and compare it, so every version must compute the same.
 fn hash64(parts: &[&[u8]]) -> u64 {
-    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    let mut context = aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256);
     parts.iter().for_each(|part| context.update(part));
     u64::from_be_bytes(context.finish().as_ref().first_chunk::<8>().copied().unwrap_or_default())
 }

@@ -9,7 +9,7 @@ use std::{fs, io};
 use brokerd_base::sockets::Sockets;
 use brokerd_config as config;
 use proto::endpoint::{self, Endpoint};
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::incoming::Listener;

@@ -1,116 +1,98 @@
+//! Keeps connections to one service, and pauses between failed attempts to connect.
+
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use files::tls::Keys;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Bytes;
-use hyper::{Method, Request, Response, header};
+use bytes::Bytes;
+use hyper::{Method, Response};
 use parking_lot::Mutex;
+use reqwest::Client;
 use store::backoff::Backoff;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use tower::layer::layer_fn;
+use tower::{BoxError, Service, ServiceExt, service_fn};
 
-use super::Connection;
+use super::{HttpError, HttpRequest, HttpService};
+use crate::registry::Boxed;
 
-/// A connection is closed after this time, even if it is idle. No request on it may wait longer.
-const MAX_LIFETIME: Duration = Duration::from_secs(150);
-/// After this many new connections in a row have ended without a response, the pool probes the service itself.
+/// How long connections are reused. New ones pick up changes in DNS.
+const MAX_AGE: Duration = Duration::from_secs(60);
+/// How long an idle connection is reused. Keepalives end at a proxy, so a firewall behind it may forget the connection.
+const MAX_IDLE: Duration = Duration::from_secs(15);
+/// After this many requests in a row have ended without a response, the pool probes the service itself.
 const MAX_UNANSWERED: u32 = 3;
 
-pub(super) struct PooledConnection {
-    connection: Connection,
-    keys: Keys,
-    has_answered: bool,
-}
+/// No connection was tried, because the last one failed for this reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Paused(String);
 
-fn describe_error(error: &hyper::Error, keys: Keys) -> String {
-    let cause = std::error::Error::source(error);
-    let alert = cause.and_then(|cause| keys.explain_alert(cause.downcast_ref()?));
-    format!("the connection broke: {}", alert.unwrap_or_else(|| cause.unwrap_or(error).to_string()))
-}
-
-impl PooledConnection {
-    pub(super) async fn handshake<S>(stream: S, keys: Keys) -> Result<Self, String>
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let connection =
-            Connection::from_stream(stream, MAX_LIFETIME).await.map_err(|error| describe_error(&error, keys))?;
-        Ok(Self { connection, keys, has_answered: false })
-    }
-
-    /// Sends one request. `largest` limits the response, in bytes.
-    pub(super) async fn send_request(
-        &mut self,
-        request: Request<Full<Bytes>>,
-        largest: usize,
-    ) -> Result<Response<Bytes>, String> {
-        let response = self.connection.send(request).await.map_err(|error| describe_error(&error, self.keys))?;
-        self.has_answered = true;
-        let (head, body) = response.into_parts();
-        match Limited::new(body, largest).collect().await {
-            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-            // A long error page is still a refusal.
-            Err(_) if !head.status.is_success() => Ok(Response::from_parts(head, Bytes::new())),
-            Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(super::TOO_LARGE.into()),
-            Err(error) => Err(format!("its answer: {error}")),
-        }
-    }
-}
-
-/// A pool of idle connections to one service: see [`super::HttpRequest::kept`].
 pub struct HttpPool {
-    idle: Mutex<Vec<PooledConnection>>,
+    service: Arc<HttpService>,
     max_idle: usize,
-    backoff: Backoff,
+    /// The owner of the idle connections, and when it was made.
+    client: Mutex<Option<(Client, Instant)>>,
+    backoff: Arc<Backoff>,
     unanswered: AtomicU32,
 }
 
 impl HttpPool {
     #[must_use]
-    pub const fn new(max_idle: usize) -> Self {
-        Self { idle: Mutex::new(Vec::new()), max_idle, backoff: Backoff::new(), unanswered: AtomicU32::new(0) }
+    pub fn new(service: HttpService, max_idle: usize) -> Self {
+        let (client, backoff, unanswered) = Default::default();
+        Self { service: Arc::new(service), max_idle, client, backoff, unanswered }
     }
 
-    /// Sends a request on an idle connection, or else on one from `open`.
-    pub(super) async fn send_request<F: Future<Output = Result<PooledConnection, String>>>(
-        &self,
-        request: Request<Full<Bytes>>,
-        largest: usize,
-        open: impl Fn() -> F,
-    ) -> Result<Response<Bytes>, String> {
-        if let Some(mut known) = self.take().await {
-            match known.send_request(request.clone(), largest).await {
-                Ok(answer) => {
-                    self.put(known);
-                    return Ok(answer);
+    /// If the connection breaks, the request is repeated on a new one, so the service may see it twice.
+    #[inline(never)]
+    pub fn send(&self, request: HttpRequest) -> Boxed<'_, Result<Response<Bytes>, HttpError>> {
+        Box::pin(async move {
+            let mut answer = self.service.send_with(&self.client()?, request.clone()).await;
+            if let Err(HttpError::Unanswered(_) | HttpError::Incomplete(_)) = answer {
+                // The service may have closed or forgotten the idle connections.
+                answer = self.service.send_with(&self.new_client(0)?, request).await;
+            }
+            match &answer {
+                Ok(_) => {
+                    self.backoff.note_answer();
+                    self.unanswered.store(0, Relaxed);
                 }
-                Err(why) if why == super::TOO_LARGE => return Err(why),
-                Err(_) => {} // the service may have closed the idle connection
+                Err(error @ HttpError::Unanswered(_)) if self.unanswered.fetch_add(1, Relaxed) >= MAX_UNANSWERED => {
+                    self.probe(error).await;
+                }
+                Err(_) => {}
             }
+            answer
+        })
+    }
+
+    /// One client's values may break connections, and must not lock out the other clients. So a request without client
+    /// values decides whether the service is down.
+    async fn probe(&self, error: &HttpError) {
+        let neutral = HttpRequest { method: Method::OPTIONS, path: "/".into(), ..HttpRequest::default() };
+        match self.service.send(neutral).await {
+            Err(HttpError::Unsent(_) | HttpError::Unanswered(_)) => self.backoff.fail(&error.to_string()),
+            _ => self.unanswered.store(0, Relaxed),
         }
-        let (attempt, opened) = (self.backoff.attempt().await?, open().await);
-        match &opened {
-            Ok(_) => attempt.succeed(),
-            Err(why) => attempt.fail(why, None),
+    }
+
+    fn client(&self) -> Result<Client, HttpError> {
+        let mut current = self.client.lock();
+        match &*current {
+            Some((client, made)) if made.elapsed() < MAX_AGE => Ok(client.clone()),
+            _ => Ok(current.insert((self.new_client(self.max_idle)?, Instant::now())).0.clone()),
         }
-        let (mut new, host) = (opened?, request.headers().get(header::HOST).cloned());
-        let answer = new.send_request(request, largest).await;
-        match &answer {
-            Ok(_) => self.put(new),
-            Err(why) if !new.has_answered && self.unanswered.fetch_add(1, Relaxed) >= MAX_UNANSWERED => {
-                // One client's values may break connections, and must not lock out the other clients. So a request
-                // without client values tests the service.
-                let mut neutral = Request::new(Full::default());
-                *neutral.method_mut() = Method::OPTIONS;
-                neutral.headers_mut().extend(host.map(|host| (header::HOST, host)));
-                let mut other = open().await?;
-                let _ = other.send_request(neutral, largest).await; // any answer will do
-                if other.has_answered { self.unanswered.store(0, Relaxed) } else { self.backoff.fail(why) }
-            }
-            Err(_) => {}
-        }
-        answer
+    }
+
+    fn new_client(&self, max_idle: usize) -> Result<Client, HttpError> {
+        let shared = (self.service.clone(), self.backoff.clone());
+        let layer = layer_fn(move |connector| {
+            let shared = shared.clone();
+            service_fn(move |target| connect(shared.clone(), Clone::clone(&connector), target))
+        });
+        self.service.client(max_idle, |builder| builder.pool_idle_timeout(MAX_IDLE).connector_layer(layer))
     }
 
     /// Ends the backoff, so that a new connection can be opened at once.
@@ -118,44 +100,36 @@ impl HttpPool {
         self.backoff.end_pause();
     }
 
-    /// Takes the most recently used connection, so that surplus connections expire.
-    async fn take(&self) -> Option<PooledConnection> {
-        loop {
-            let mut last = self.idle.lock().pop()?;
-            if last.connection.is_ready().await {
-                return Some(last);
-            }
-        }
-    }
-
-    fn put(&self, one: PooledConnection) {
-        self.backoff.note_answer();
-        self.unanswered.store(0, Relaxed);
-        let mut idle = self.idle.lock();
-        idle.retain(|open| open.connection.is_usable());
-        if idle.len() < self.max_idle {
-            idle.push(one);
-        }
-    }
-
     /// Closes the idle connections. Call this if the service does not answer, because it may have moved.
     pub fn close(&self) {
-        self.idle.lock().clear();
+        *self.client.lock() = None;
     }
+}
+
+async fn connect<C: Service<T, Error = BoxError>, T>(
+    (service, backoff): (Arc<HttpService>, Arc<Backoff>),
+    connector: C,
+    target: T,
+) -> Result<C::Response, BoxError> {
+    let attempt = backoff.attempt().await.map_err(Paused)?;
+    let connected = connector.oneshot(target).await;
+    match &connected {
+        Ok(_) => attempt.succeed(),
+        Err(error) => attempt.fail(&service.describe_connect(&**error), None),
+    }
+    connected
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use tokio::task::JoinSet;
 
-    use super::super::{HttpRequest, send};
     use super::*;
 
     /// Answers this many requests on each connection, and closes it at the next one. Counts the connections.
@@ -186,33 +160,35 @@ mod tests {
         (url, count, serving)
     }
 
-    async fn get(url: &str, kept: &HttpPool) -> Result<Bytes, String> {
-        send(HttpRequest { base: url, path: "/", kept: Some(kept), ..HttpRequest::default() })
-            .await
-            .map(|(_, body)| body)
+    fn pool(base: String, max_idle: usize) -> HttpPool {
+        let keys = files::tls::Keys::TLS_CA;
+        HttpPool::new(HttpService { base, tls: None, keys, max_response: 100, is_guarded: true }, max_idle)
+    }
+
+    async fn get(pool: &HttpPool) -> Result<Bytes, HttpError> {
+        pool.send(HttpRequest { path: "/".into(), ..HttpRequest::default() }).await.map(Response::into_body)
     }
 
     #[tokio::test]
     async fn broken_http_connection_is_replaced() {
         let (url, connections, _serving) = mock_service(10).await;
-        let kept = HttpPool::new(4);
+        let kept = pool(url, 4);
         for question in 0..25 {
-            assert_eq!(&*get(&url, &kept).await.unwrap(), b"hi", "question {question}");
+            assert_eq!(&*get(&kept).await.unwrap(), b"hi", "question {question}");
         }
         assert_eq!(connections.load(Ordering::Relaxed), 3);
         kept.close();
-        get(&url, &kept).await.unwrap();
+        get(&kept).await.unwrap();
         assert_eq!(connections.load(Ordering::Relaxed), 4);
     }
 
     #[tokio::test]
     async fn pool_limits_idle_connections() {
         let (url, connections, _serving) = mock_service(10).await;
-        let kept = HttpPool::new(2);
+        let kept = pool(url, 2);
         for _ in 0..2 {
-            let (one, two, three) = tokio::join!(get(&url, &kept), get(&url, &kept), get(&url, &kept));
+            let (one, two, three) = tokio::join!(get(&kept), get(&kept), get(&kept));
             assert!(one.is_ok() && two.is_ok() && three.is_ok());
-            assert_eq!(kept.idle.lock().len(), 2);
         }
         assert_eq!(connections.load(Ordering::Relaxed), 4);
     }

@@ -12,7 +12,7 @@ impl Holder {
     /// The fingerprint of a name. It takes 2^64 attempts to find another name with the same one.
     #[must_use]
     pub fn of(name: &str) -> Self {
-        let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes());
         let first = digest.as_ref().first_chunk::<8>().copied().unwrap_or_default();
         Self(u64::from_be_bytes(first).max(1))
     }

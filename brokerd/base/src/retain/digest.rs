@@ -116,7 +116,7 @@ fn bucket(topic: &[u8]) -> usize {
 /// infeasible.
 #[must_use]
 pub fn digest(topic: &[u8], stamp: Stamp) -> u64 {
-    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    let mut context = aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA256);
     context.update(&stamp.hlc.to_be_bytes());
     context.update(&stamp.node.to_be_bytes());
     context.update(topic);

@@ -337,7 +337,7 @@ pub trait Forward: Send + Sync {
 }
 
 /// The receivers of a message. A single one needs no allocation.
-pub type Subscribers = SmallVec<[Subscriber; 1]>;
+pub type Subscribers = SmallVec<Subscriber, 1>;
 
 /// A local delivery from outside the receiving worker.
 #[derive(Clone, Debug)]

@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::metrics::Counter;
 use parking_lot::{Mutex, RwLock};
 use platform::watch;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 

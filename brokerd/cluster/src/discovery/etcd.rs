@@ -16,7 +16,8 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use super::{Discovery, Found, LocalNode, MAX_ADDRESSES, escape_for_log, http, with_timeout};
+use super::api::{ApiError, Api};
+use super::{api, Discovery, Found, LocalNode, MAX_ADDRESSES, escape_for_log, with_timeout};
 
 /// The deadline for one endpoint. The next one is tried after it.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,16 +86,12 @@ impl Etcd {
     }
 
     async fn call(&self, at: usize, token: &Option<String>, path: &str, body: Value) -> Result<Value, String> {
-        let question = http::HttpRequest {
+        let api = Api {
             base: &self.settings.endpoints[at],
             ca_file: self.settings.ca_file.as_deref(),
             own: self.settings.own.as_ref(),
-            path,
-            authorization: token.clone(),
-            body: Some(body),
-            ..http::HttpRequest::default()
-        };
-        http::fetch_json(question).await.map_err(|http::HttpError { status, why }| {
+authorization: token.as_deref() };
+        api.call(path, Some(body)).await.map_err(|ApiError { status, why }| {
             let wants_certificate = || status.is_none() && why.contains("client certificate");
             if status == Some(StatusCode::NOT_FOUND) {
                 // The endpoint has no gateway. etcd 3.4 disables it if a configuration file does not enable it.
@@ -113,7 +110,7 @@ impl Etcd {
     /// Requests a new token for each poll. Tokens expire, and a restart of etcd invalidates them.
     async fn token(&self, at: usize) -> Result<Option<String>, String> {
         let Some((user, password_file)) = &self.settings.login else { return Ok(None) };
-        let body = json!({ "name": user, "password": http::read(password_file).await? });
+        let body = json!({ "name": user, "password": api::read(password_file).await? });
         let answer = self.call(at, &None, "/v3/auth/authenticate", body).await?;
         let token = answer["token"].as_str().ok_or("its answer contains no token")?;
         Ok(Some(token.to_owned()))

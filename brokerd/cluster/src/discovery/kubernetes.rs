@@ -15,7 +15,8 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, http, with_timeout};
+use super::api::{ApiError, Api};
+use super::{api, DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
 
 /// Slices in one page. Each has up to a hundred endpoints.
 const SLICES_PER_PAGE: usize = 50;
@@ -51,7 +52,7 @@ impl Kubernetes {
 
     /// Reads all pages of a list. Each page has a token for the next one. The API answers 410 once that token has
     /// expired. Also returns the error that ended the list early.
-    async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<http::HttpError>) {
+    async fn list(&self, path: &str, authorization: &str) -> (Vec<Value>, Option<ApiError>) {
         let (mut slices, mut page) = (Vec::new(), path.to_owned());
         loop {
             let mut answer = match get(&self.0, &page, authorization).await {
@@ -72,24 +73,18 @@ impl Kubernetes {
     }
 }
 
-async fn get(settings: &config::Kubernetes, path: &str, authorization: &str) -> Result<Value, http::HttpError> {
-    let request = http::HttpRequest {
-        base: &settings.api,
-        ca_file: Some(&settings.ca_file),
-        path,
-        authorization: Some(authorization.to_owned()),
-        ..http::HttpRequest::default()
-    };
-    http::fetch_json(request).await
+async fn get(settings: &config::Kubernetes, path: &str, authorization: &str) -> Result<Value, ApiError> {
+    let api = Api { base: &settings.api, ca_file: Some(&settings.ca_file), own: None, authorization: Some(authorization) };
+    api.call(path, None).await
 }
 
 /// The namespace, and the value of the header `Authorization`.
 async fn credentials(settings: &config::Kubernetes) -> Result<(String, String), String> {
     let namespace = match &settings.namespace {
         Some(given) => given.clone(),
-        None => http::read(&settings.namespace_file).await?,
+        None => api::read(&settings.namespace_file).await?,
     };
-    Ok((namespace, format!("Bearer {}", http::read(&settings.token_file).await?)))
+    Ok((namespace, format!("Bearer {}", api::read(&settings.token_file).await?)))
 }
 
 /// How many pods a StatefulSet should have.

@@ -1,11 +1,10 @@
 //! Peer discovery: a trait, its implementations, and the task that polls them. A discovered address is not yet a
 //! member. This node gossips with the address, and gossip decides.
 
+mod api;
 mod dns;
 mod etcd;
 mod kubernetes;
-mod resolv_conf;
-mod resolver;
 mod search;
 mod seeds;
 #[cfg(test)]
@@ -14,7 +13,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use brokerd_base::http_client::{self as http, escape_for_log};
+use brokerd_base::escape_for_log;
 use brokerd_base::registry::Boxed;
 use brokerd_config as config;
 

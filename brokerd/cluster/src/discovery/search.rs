@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Discovery, Found, dns, resolver, seeds};
+use super::{Discovery, Found, dns, seeds};
 
 /// The maximum time between two polls while this node is alone.
 const POLL_INTERVAL_WHILE_ALONE: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ impl SearchStatus {
         let results = self.0.borrow();
         results.iter().filter(|(source, _)| *source != seeds::NAME).find_map(|(source, result)| match result {
             PollResult::Pending => Some(format!("{source}: no answer yet")),
-            PollResult::Failed(why) if !why.ends_with(resolver::NO_SUCH_NAME) && !why.ends_with(dns::NO_ADDRESSES) => {
+            PollResult::Failed(why) if !why.ends_with(dns::NO_SUCH_NAME) && !why.ends_with(dns::NO_ADDRESSES) => {
                 Some(format!("{source}: {why}"))
             }
             _ => None,

@@ -165,8 +165,3 @@ async fn only_leaving_withdraws_the_address() {
     assert!(!*bench.withdrawn.lock());
 }
 
-#[test]
-fn logged_text_is_escaped_and_truncated() {
-    assert_eq!(escape_for_log("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
-    assert_eq!(escape_for_log(&"x".repeat(5_000)).len(), 200);
-}

@@ -12,9 +12,9 @@
 use std::collections::VecDeque;
 
 use platform::hash::HashMap;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::hkdf::Prk;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::hkdf::Prk;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 use crate::secret::{KeyId, Keys, Ring};
 

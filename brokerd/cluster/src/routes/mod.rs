@@ -39,7 +39,7 @@ pub(super) struct TableHead {
 
 /// The contribution of a row to the digest of its table. The digest is their sum, so order does not matter.
 pub(super) fn digest(filter: &str) -> u128 {
-    let whole = ring::digest::digest(&ring::digest::SHA256, filter.as_bytes());
+    let whole = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, filter.as_bytes());
     whole.as_ref().first_chunk::<16>().map_or(0, |bytes| u128::from_be_bytes(*bytes))
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use mqtt::{Qos, Time};
 use prost::Message as _;
 use proto::peer;
-use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use tokio::time::Instant;
 
 use super::undelivered::{ends_with_process, may_keep_sessions};

@@ -7,7 +7,6 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bridge::{Failure, Kind};
-use brokerd_base::http_client;
 use brokerd_config::{Bridge, BridgeAddress};
 use bytes::Bytes;
 use http_body_util::Full;
@@ -16,6 +15,7 @@ use hyper::header::RETRY_AFTER;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use rules::Format;
 
+use super::http_connection::HttpConnection;
 use super::credentials::{headers, password};
 use super::progress::Meter;
 use super::{Progress, head, open_stream};
@@ -34,7 +34,7 @@ pub(super) struct Http {
 }
 
 struct Connection {
-    http: http_client::Connection,
+    http: HttpConnection,
     headers: HeaderMap,
     meter: Meter,
 }
@@ -126,7 +126,7 @@ impl Connection {
         let headers = headers(bridge, &defaults).await?;
         let stream = open_stream(bridge, address).await.map_err(|failure| no_response(address, &failure))?;
         let meter = Meter::default();
-        let opened = http_client::Connection::from_stream(meter.wrap(stream), Duration::MAX).await;
+        let opened = HttpConnection::from_stream(meter.wrap(stream)).await;
         let http = opened.map_err(|error| no_response(address, &Failure::later(error.to_string())))?;
         Ok(Self { http, headers, meter })
     }

@@ -4,6 +4,7 @@
 mod credentials;
 mod head;
 mod http;
+mod http_connection;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod message;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use brokerd_config::{Bridge, BridgeAddress};
 use store::{Insertion, Login, NotInserted};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,18 +1,22 @@
 //! Opens the layers of a connection: TCP, the tunnel of a proxy, TLS and WebSocket.
 
+use std::time::Duration;
+use std::net::SocketAddr;
 use std::io;
 
+use tokio::task::JoinSet;
+use tokio::net::{TcpStream, lookup_host};
 use bridge::Failure;
-use brokerd_base::http_client;
 use brokerd_config::{Bridge, BridgeAddress};
 use platform::tcp::WatchedStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::lookup_host;
 
 use super::credentials::{AGENT_NAME, header_map};
 use super::{head, tls, websocket};
 
+/// The delay between attempts to connect to the addresses of one name (RFC 8305, 5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// With little unsent data in the kernel, an accepted write means that a slow connection makes progress.
 const MAX_UNSENT: u32 = 32 << 10;
 
@@ -43,7 +47,7 @@ pub(crate) async fn open_stream(bridge: &Bridge, address: &BridgeAddress) -> Res
 pub(super) async fn connect(host: &str, port: u16) -> Result<WatchedStream, Failure> {
     let connecting = async {
         let addresses = lookup_host((host, port)).await?.collect();
-        let stream = http_client::connect(addresses).await?;
+        let stream = connect_first(addresses).await?;
         stream.set_nodelay(true)?;
         // Some sandboxes lack this option. Only the measure of progress is coarser there.
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT);
@@ -68,4 +72,51 @@ async fn tunnel(host: &str, port: u16, address: &BridgeAddress) -> Result<Watche
         403 | 405 | 407 => Err(Failure::misconfigured(format!("{why}: let the proxy allow this without a login"))),
         _ => Err(Failure::later(why)),
     }
+}
+
+/// Connects to the first address that answers.
+async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut tries = JoinSet::new(); // dropping it cancels the slower ones
+    for (address, at) in addresses.into_iter().zip(0..) {
+        tries.spawn(brokerd_base::boxed(async move {
+            tokio::time::sleep(ATTEMPT_DELAY * at).await;
+            TcpStream::connect(address).await
+        }));
+    }
+    let mut last = io::Error::other("the name has no address");
+    while let Some(tried) = tries.join_next().await {
+        match tried.map_err(io::Error::other).flatten() {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connect_skips_unresponsive_addresses() {
+        let bound = || {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+            let address = socket.local_addr().unwrap().as_socket().unwrap();
+            (socket, address)
+        };
+        // The kernel does not answer for a listener with a full backlog.
+        let ((full, silent), (_not_listening, closed), (listening, open)) = (bound(), bound(), bound());
+        full.listen(0).unwrap();
+        listening.listen(1).unwrap();
+        let _first = TcpStream::connect(silent).await.unwrap();
+        let connecting = tokio::time::timeout(Duration::from_secs(60), connect_first(vec![silent, closed, open]));
+        assert_eq!(connecting.await.unwrap().unwrap().peer_addr().unwrap(), open);
+        assert_eq!(connect_first(vec![closed]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    }
+
 }

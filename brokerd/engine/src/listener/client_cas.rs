@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use files::pem::Facts;
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use rustls::crypto::ring::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
+use rustls::crypto::aws_lc_rs::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{CipherSuiteCommon, ClientConfig, RootCertStore, SupportedCipherSuite, Tls12CipherSuite};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

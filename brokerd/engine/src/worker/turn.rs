@@ -113,7 +113,7 @@ pub(crate) struct RoutedIds {
     pub(crate) sequence: u64,
     pub(crate) qos: mqtt::Qos,
     /// The outputs of its rules, and the ids that the outbox has given to any of them.
-    pub(crate) others: SmallVec<[MessageId; 1]>,
+    pub(crate) others: SmallVec<MessageId, 1>,
 }
 
 /// What waits for confirmations by peers, workers or the store.

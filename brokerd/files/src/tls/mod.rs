@@ -6,7 +6,7 @@ mod verifier;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
+use rustls::{WantsVerifier, RootCertStore, ConfigBuilder, ClientConfig};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
@@ -17,9 +17,8 @@ use crate::pem;
 
 /// The algorithms of all TLS connections, incoming ones too.
 #[must_use]
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but deny.toml bans the other provider")]
 pub fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// Trusts the certificates in the file `ca`. `own` are the files of a client certificate and its key.
@@ -50,10 +49,21 @@ pub fn client_trusting(certificates: Vec<CertificateDer<'static>>) -> Result<Cli
     build_config(Verifier::new(Some(certificates))?)
 }
 
-fn build_config(verifier: Verifier) -> Result<ClientConfig, String> {
+/// For a library that needs a configuration even for plain connections.
+///
+/// # Errors
+/// If the provider supports no version of TLS.
+pub fn client_trusting_nobody() -> Result<ClientConfig, String> {
+    Ok(builder()?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())
+}
+
+fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(provider()));
-    let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+    builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())
+}
+
+fn build_config(verifier: Verifier) -> Result<ClientConfig, String> {
+    Ok(builder()?.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
 }
 
 fn with_client_cert(mut config: ClientConfig, own: Option<(&Path, &Path)>) -> Result<ClientConfig, String> {

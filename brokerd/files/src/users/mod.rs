@@ -1,8 +1,9 @@
 //! Lists of users in the two formats that EMQX imports: a table and a JSON list (docs.emqx.com,
-//! `access-control/authn/user_management`). brokerctl and the HTTP API both read them here. Unstable.
+//! `access-control/authn/user_management`). brokerctl and the HTTP API both read them here.
 //!
 //! Messages give a location, but never the text there, which may be a password.
 
+mod credential;
 mod table;
 
 use std::collections::BTreeSet;
@@ -10,6 +11,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use self::table::Table;
+pub use self::credential::{Credential, CredentialError};
 pub use self::table::has_columns;
 
 /// Why an import stops at a user for which [`User::is_demoted`] holds.

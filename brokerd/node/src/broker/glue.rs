@@ -276,7 +276,7 @@ pub(super) fn sys_publisher(base: &NodeParts, this_node: Arc<ThisNode>, listener
 }
 
 pub(super) fn message_origin(name: &str, generation: u64) -> u64 {
-    let digest = ring::digest::digest(&ring::digest::SHA256, format!("{name}\0{generation}").as_bytes());
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, format!("{name}\0{generation}").as_bytes());
     let process = digest.as_ref().iter().take(4).fold(0, |process, byte| process << 8 | u32::from(*byte));
     brokerd_base::router::NodeTag::of_name(name).origin(process)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use brokerd_admin::health::Subject;
 use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::time::wall_nanos;
 use brokerd_base::trace::MessageTraces;

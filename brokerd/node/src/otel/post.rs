@@ -1,7 +1,9 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
 //! apart. Limits the time and the size of the response.
 
-use brokerd_base::http_client::{self, HttpRequest, escape_for_log};
+use hyper::Method;
+use brokerd_base::http_client::{HttpError, HttpService, HttpRequest};
+use brokerd_base::escape_for_log;
 use brokerd_config::{Collector, Protocol};
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::PathAndQuery;
@@ -39,14 +41,15 @@ async fn post_http(to: &Collector, body: Vec<u8>) -> Result<PartialSuccess, Stri
         let header = name.parse::<HeaderName>().ok().zip(value.expose().parse().ok());
         headers.extend([header.ok_or_else(|| format!("the header `{}` is not valid in HTTP", escape_for_log(name)))?]);
     }
-    let (base, path, json) = (&*to.base, &*to.path, Some(body.into()));
-    let request = HttpRequest { base, path, json, headers, largest: MAX_RESPONSE_SIZE, ..<_>::default() };
+    let (base, keys) = (to.base.clone(), files::tls::Keys::TLS_CA);
+    let service = HttpService { base, tls: None, keys, max_response: MAX_RESPONSE_SIZE, is_guarded: false };
+    let request = HttpRequest { method: Method::POST, path: to.path.clone(), headers, body: Some(body.into()) };
     // An unreadable response with a success status still means that the report was accepted.
-    let answer = match http_client::send(request).await {
-        Ok((status, _)) if !status.is_success() => return Err(format!("it answers {status}")),
-        Ok((_, answer)) => ExportResponse::decode(answer).ok(),
-        Err(why) if why == http_client::TOO_LARGE => None,
-        Err(why) => return Err(why),
+    let answer = match service.send(request).await {
+        Ok(response) if !response.status().is_success() => return Err(format!("it answers {}", response.status())),
+        Ok(response) => ExportResponse::decode(response.into_body()).ok(),
+        Err(HttpError::TooLarge) => None,
+        Err(error) => return Err(error.to_string()),
     };
     Ok(answer.and_then(|answer| answer.partial_success).unwrap_or_default())
 }
@@ -88,7 +91,7 @@ mod tests {
     use hyper::body::{Bytes, Incoming};
     use hyper::server::conn::{http1, http2};
     use hyper::service::service_fn;
-    use hyper::{Method, Request, Response};
+    use hyper::{Request, Response};
     use hyper_util::rt::{TokioExecutor, TokioIo};
     use proto::otlp::ExportMetricsServiceRequest;
     use tokio::net::TcpListener;

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use md5::{Digest, Md5};
-use ring::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
+use aws_lc_rs::digest::{Algorithm, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
 use super::{Call, Function, plain_function};
 use crate::error::{Failure, Result};
@@ -75,7 +75,7 @@ fn digest_input<'c>(call: &mut Call<'c, '_>) -> Result<&'c [u8]> {
 }
 
 fn sha<'a>(call: &mut Call<'_, 'a>, algorithm: &'static Algorithm) -> Result<Value<'a>> {
-    digest_input(call).map(|data| Value::copy_text(hex(ring::digest::digest(algorithm, data).as_ref())))
+    digest_input(call).map(|data| Value::copy_text(hex(aws_lc_rs::digest::digest(algorithm, data).as_ref())))
 }
 
 fn uuid(call: &mut Call<'_, '_>) -> Result<String> {

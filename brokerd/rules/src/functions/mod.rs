@@ -142,7 +142,7 @@ impl<'c, 'a> Call<'c, 'a> {
         let input = self.fields.input;
         let unique = input.seed() ^ u128::from(self.fields.details.salt);
         let seed = [unique, input.now().into(), self.budget.next_random_index().into()].map(u128::to_be_bytes);
-        let digest = ring::digest::digest(&ring::digest::SHA256, seed.as_flattened());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, seed.as_flattened());
         Ok(u128::from_be_bytes(digest.as_ref().first_chunk().copied().unwrap_or_default()))
     }
 }

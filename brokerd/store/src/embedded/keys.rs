@@ -1,6 +1,6 @@
 //! The keys of rows. Numbers are big-endian, so that byte order equals numeric order.
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 use crate::record::Sid;
 

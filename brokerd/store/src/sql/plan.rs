@@ -225,7 +225,7 @@ fn entry_key(sid: Sid, seq: u64) -> (i64, i64) {
 /// A key for a text of any length. Clients choose these texts, so the hash must be safe against deliberate collisions.
 pub(super) fn hash(text: &str) -> [u8; 32] {
     let mut key = [0; 32];
-    key.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref());
+    key.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes()).as_ref());
     key
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use ring::digest;
+use aws_lc_rs::digest;
 use serde_json::json;
 use tempfile::TempDir;
 use tests::packet::Connect;

@@ -245,7 +245,7 @@ async fn dynamic_security_may_deny_shared_subscriptions() {
     ];
     let mut hash = [0; 64];
     let rounds = std::num::NonZeroU32::MIN;
-    ring::pbkdf2::derive(ring::pbkdf2::PBKDF2_HMAC_SHA512, rounds, b"twelve bytes", b"word", &mut hash);
+    aws_lc_rs::pbkdf2::derive(aws_lc_rs::pbkdf2::PBKDF2_HMAC_SHA512, rounds, b"twelve bytes", b"word", &mut hash);
     let encoded = |bytes: &[u8]| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, bytes);
     let ann = json!({"username": "ann", "password": encoded(&hash), "salt": encoded(b"twelve bytes"), "iterations": 1,
                      "roles": [{"rolename": "r"}]});

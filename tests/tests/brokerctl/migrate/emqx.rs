@@ -1,6 +1,6 @@
 use std::num::NonZeroU32;
 
-use ring::{digest, pbkdf2};
+use aws_lc_rs::{digest, pbkdf2};
 use tests::ctl::Ctl;
 use tests::packet::{Connect, PublishOut, Version};
 use tests::ports;

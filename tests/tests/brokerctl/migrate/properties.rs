@@ -313,7 +313,7 @@ async fn rules_of_emqx_never_allow_more() {
              listeners.tcp.default.mountpoint = \"{mountpoint}\""
         );
         let rules: Vec<_> = stored.iter().flatten().chain(&rules).collect();
-        let hash = ring::digest::digest(&ring::digest::SHA256, b"wordsalt");
+        let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, b"wordsalt");
         let hash: String = hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         let users = CLIENTS.map(|(id, user)| format!("{},{hash},salt\n", if is_by_id { id } else { user })).concat();
         let users = format!("user_id,password_hash,salt\n{users}");

@@ -5,9 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 
 use proto::admin::Identity;
 
-use crate::command::migrate::emqx::archive::import::Source;
+use migrate::archive::import::Source;
 use crate::failure::Failure;
-use crate::text::shell_quote;
+use files::words::shell_quote;
 
 const USER: &str = "identity";
 /// A user of an authenticator whose users this import does not take.

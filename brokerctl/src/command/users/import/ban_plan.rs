@@ -9,7 +9,7 @@ use proto::admin::{Ban, BanOrder, ListQuestion};
 
 use super::problems::Problems;
 use crate::api::Api;
-use crate::command::migrate::emqx::archive::{self, import::Records};
+use migrate::archive::{self, import::Records};
 use crate::failure::Failure;
 use crate::time::rfc3339;
 

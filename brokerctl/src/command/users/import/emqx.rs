@@ -1,17 +1,12 @@
 //! Users of EMQX's built-in database. They have either a password in plain text, or a hash and its salt. The hash does not
 //! name its algorithm.
 
-use files::users::{User, UserFile};
+use files::users::{Credential, User, UserFile};
 use proto::admin::{IdentityAbout, ImportedIdentity};
-use proto::passwords::looks_like_hash;
 
 use super::parsed::{ImportEntry, ParsedImport};
 
-const NO_ALGORITHM: &str = "the file does not name the hash algorithm: give it with --hash, as in --hash \
-                            sha256:prefix, EMQX's default (`password_hash_algorithm` in its configuration)";
 
-/// EMQX's name for passwords in plain text.
-const PLAIN: &str = "plain";
 
 pub(super) fn convert(file: UserFile, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
     let mut found = ParsedImport { errors: file.errors, notes: file.notes, ..ParsedImport::default() };
@@ -33,41 +28,16 @@ pub(super) fn identity(
     hash: Option<&str>,
     superusers: Option<&str>,
 ) -> Result<(ImportedIdentity, Option<String>), String> {
-    let User { user_id: name, password, password_hash, salt, is_superuser } = user;
-    if name.is_empty() || password.is_empty() && password_hash.is_empty() {
-        return Err("has no user_id, or neither password nor password_hash".into());
-    }
-    let (hash, password) = match hash {
-        _ if !password.is_empty() && !password_hash.is_empty() => {
-            return Err("has both password and password_hash: leave out one of the columns".into());
-        }
-        _ if looks_hashed(&password, hash) => {
-            let remedy = "name its column password_hash, or give --hash plain if it is not one";
-            return Err(format!("its password looks like a hash: {remedy}"));
-        }
-        _ if !password.is_empty() => (String::new(), Some(password)),
-        Some(PLAIN) => (String::new(), Some(without_salt(&password_hash, &salt)?)),
-        _ if password_hash.starts_with("$2") || looks_like_hash(&password_hash) => (password_hash, None),
-        Some("bcrypt") => return Err("its hash is not a bcrypt hash".into()),
-        Some(algorithm) => (format!("${algorithm}${salt}${password_hash}"), None),
-        None => return Err(NO_ALGORITHM.into()),
+    let (hash, password) = match user.credential(hash).map_err(|error| error.describe("--hash "))? {
+        Credential::Password(password) => (String::new(), Some(password)),
+        Credential::Hash(hash) => (hash, None),
     };
-    let groups = groups(is_superuser == Some(true), superusers)?;
+    let groups = groups(user.is_superuser == Some(true), superusers)?;
     let about = Some(IdentityAbout { groups, ..IdentityAbout::default() });
-    Ok((ImportedIdentity { name, hash, about, ..ImportedIdentity::default() }, password))
+    Ok((ImportedIdentity { name: user.user_id, hash, about, ..ImportedIdentity::default() }, password))
 }
 
-/// A bare digest counts only if the operator has named an algorithm.
-fn looks_hashed(password: &str, hash: Option<&str>) -> bool {
-    let is_digest = password.len() >= 32 && password.bytes().all(|byte| byte.is_ascii_hexdigit());
-    hash != Some(PLAIN) && (looks_like_hash(password) || is_digest && hash.is_some())
-}
 
-/// EMQX adds the salt before or after the password even in plain text.
-fn without_salt(text: &str, salt: &str) -> Result<String, String> {
-    let rest = text.strip_prefix(salt).or_else(|| text.strip_suffix(salt)).filter(|rest| !rest.is_empty());
-    rest.map(str::to_owned).ok_or_else(|| "its password_hash is not its salt with a password".into())
-}
 
 /// The groups of a user. EMQX applies no rules to superusers.
 pub(super) fn groups(is_superuser: bool, superusers: Option<&str>) -> Result<Vec<String>, String> {

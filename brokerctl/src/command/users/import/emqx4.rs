@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::emqx;
 use super::parsed::{ImportEntry, ParsedImport};
 use crate::payload::hex;
-use crate::rules::quoted;
+use files::words::quoted;
 
 /// Every such file contains one of these.
 pub(super) const USER_KEYS: [&str; 3] = ["\"auth_mnesia\"", "\"auth_username\"", "\"auth_clientid\""];

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use super::upload::MAX_LISTED;
 use crate::failure::Failure;
-use crate::text::printable;
+use files::words::printable;
 
 /// Keeps the first lines, and counts all.
 #[derive(Default)]

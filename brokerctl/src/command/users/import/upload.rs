@@ -12,7 +12,7 @@ use super::parsed::ImportEntry;
 use crate::api::Api;
 use crate::command::users::changes::failed_nodes;
 use crate::failure::Failure;
-use crate::text::{pluralize, printable};
+use files::words::{pluralize, printable};
 
 /// This many rows fit into one request even with all optional fields.
 pub(crate) const BATCH_SIZE: usize = 500;

@@ -28,8 +28,8 @@ struct Node {
     /// The first pattern at or below this node.
     first: PatternPosition,
     /// The patterns that end here, with or without `#`.
-    positions: SmallVec<[PatternPosition; 2]>,
-    children: SmallVec<[u32; 4]>,
+    positions: SmallVec<PatternPosition, 2>,
+    children: SmallVec<u32, 4>,
 }
 
 impl Index {

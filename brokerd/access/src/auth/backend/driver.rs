@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use brokerd_base::http_client::{self, HttpPool, HttpRequest};
+use files::tls::Keys;
+use brokerd_base::http_client::{JSON, HttpError, HttpService, self, HttpPool, HttpRequest};
 use brokerd_config::{self as config, AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind};
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -51,7 +52,7 @@ pub(super) struct Driver {
 }
 
 enum Connections {
-    Http { tls: Option<Arc<ClientConfig>>, idle: HttpPool },
+    Http(HttpPool),
     Database(Lookup),
 }
 
@@ -106,7 +107,9 @@ impl Driver {
             AuthTarget::Http(service) => {
                 let trust = || http_client::trust(&service.tls_ca, service.tls_own.as_ref());
                 let tls = service.url.base.starts_with("https").then(trust).transpose();
-                tls.map(|tls| Connections::Http { tls, idle: HttpPool::new(settings.connections) })
+                let (base, keys) = (service.url.base.clone(), Keys::TLS_CA.with_certificate());
+                let service = |tls| HttpService { base, tls, keys, max_response: MAX_RESPONSE_SIZE, is_guarded: true };
+                tls.map(|tls| Connections::Http(HttpPool::new(service(tls), settings.connections)))
             }
             AuthTarget::Sql { server, query, .. } => {
                 let kind = if settings.kind == BackendKind::Mysql { Query::Mysql } else { Query::Postgres };
@@ -166,24 +169,16 @@ impl Driver {
 
     pub(super) async fn send(&self, settings: &AuthBackend, request: &Request) -> Result<Reply, String> {
         match (&self.connections, &settings.target, request) {
-            (Connections::Http { tls, idle }, AuthTarget::Http(service), Request::Http { path, headers, body }) => {
-                let question = HttpRequest {
-                    base: &service.url.base,
-                    path,
-                    method: Some(service.method.clone()),
-                    headers: self.headers(service, headers)?,
-                    json: body.clone(),
-                    trust: tls.clone(),
-                    largest: MAX_RESPONSE_SIZE,
-                    is_guarded: true,
-                    kept: Some(idle),
-                    ..HttpRequest::default()
-                };
-                match http_client::fetch(question).await {
-                    Err(why) if why == http_client::TOO_LARGE => {
-                        Ok(Reply::TooLarge(format!("{why} ({MAX_RESPONSE_SIZE} bytes)")))
+            (Connections::Http(pool), AuthTarget::Http(service), Request::Http { path, headers, body }) => {
+                let (path, mut headers) = (path.clone(), self.headers(service, headers)?);
+                if body.is_some() {
+                    headers.entry(CONTENT_TYPE).or_insert(JSON);
+                }
+                match pool.send(HttpRequest { method: service.method.clone(), path, headers, body: body.clone() }).await {
+                    Err(error @ HttpError::TooLarge) => {
+                        Ok(Reply::TooLarge(format!("{error} ({MAX_RESPONSE_SIZE} bytes)")))
                     }
-                    Err(why) => Err(why),
+                    Err(error) => Err(error.to_string()),
                     Ok(response) => {
                         let (mut head, body) = response.into_parts();
                         Ok(Reply::Http(head.status, body, head.headers.remove(CONTENT_TYPE)))
@@ -222,14 +217,14 @@ impl Driver {
 
     pub(super) fn reset_backoff(&self) {
         match &self.connections {
-            Connections::Http { idle, .. } => idle.end_backoff(),
+            Connections::Http(pool) => pool.end_backoff(),
             Connections::Database(lookup) => lookup.end_backoff(),
         }
     }
 
     pub(super) fn close(&self) {
         match &self.connections {
-            Connections::Http { idle, .. } => idle.close(),
+            Connections::Http(pool) => pool.close(),
             Connections::Database(lookup) => lookup.close(),
         }
     }
@@ -274,7 +269,7 @@ pub(in crate::auth) fn check_content_type(body: &[u8], declared: Option<&HeaderV
         return Ok(());
     }
     let found = declared.map_or("none".into(), |it| String::from_utf8_lossy(it.as_bytes()));
-    let found = http_client::escape_for_log(&found);
+    let found = brokerd_base::escape_for_log(&found);
     Err(format!("its answer needs the Content-Type {expected}, but has {found} (`auth.strict`)"))
 }
 

@@ -16,7 +16,7 @@ use std::num::NonZeroU32;
 use argon2::password_hash::phc::Output;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ring::{digest, pbkdf2};
+use aws_lc_rs::{digest, pbkdf2};
 
 use super::{MIN_HASH_LEN, TRUNCATED_ERROR, decode};
 

@@ -4,7 +4,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use brokerd_config as config;
-use ring::hmac;
+use aws_lc_rs::hmac;
 use serde_json::Value;
 
 use super::keys::{KeySet, SignatureStatus};

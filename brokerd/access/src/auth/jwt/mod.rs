@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::http_client::{self, HttpRequest};
+use hyper::http::response::Parts;
+use brokerd_base::http_client::{HttpService, self, HttpRequest};
 use brokerd_base::time::wall;
 use brokerd_config as config;
 use files::Others;
@@ -119,16 +120,12 @@ impl Jwt {
     }
 
     async fn fetch(&self, url: &config::Url) -> Result<KeySet, String> {
-        let question = HttpRequest {
-            base: &url.base,
-            path: &url.path,
-            trust: self.tls.clone(),
-            largest: MAX_KEY_SET_SIZE,
-            is_guarded: true,
-            ..HttpRequest::default()
-        };
-        let answer = tokio::time::timeout(FETCH_TIMEOUT, http_client::send(question)).await;
-        let (status, body) = answer.map_err(|_| format!("no answer within {FETCH_TIMEOUT:?}"))??;
+        let (base, tls, keys) = (url.base.clone(), self.tls.clone(), files::tls::Keys::TLS_CA);
+        let service = HttpService { base, tls, keys, max_response: MAX_KEY_SET_SIZE, is_guarded: true };
+        let request = HttpRequest { path: url.path.clone(), ..HttpRequest::default() };
+        let answer = tokio::time::timeout(FETCH_TIMEOUT, service.send(request)).await;
+        let answer = answer.map_err(|_| format!("no answer within {FETCH_TIMEOUT:?}"))?;
+        let (Parts { status, .. }, body) = answer.map_err(|error| error.to_string())?.into_parts();
         if !status.is_success() {
             return Err(format!("it answered {status}"));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brokerd_config::{HashDigest, PasswordHash};
 use md5::{Digest, Md5};
-use ring::digest;
+use aws_lc_rs::digest;
 
 use crate::auth::hash::{Hash, decode_hex};
 

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use brokerd_base::http_client::escape_for_log;
+use brokerd_base::escape_for_log;
 use serde_json::Value;
 use store::lookup::Rows;
 

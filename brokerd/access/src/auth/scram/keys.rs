@@ -1,8 +1,8 @@
 //! The stored form of a password for SCRAM-SHA-256 (RFC 5802, 7677). With these keys, the node can verify that a client
 //! has the password, and prove that it knows the client. They are neither the password nor an equivalent.
 
-use ring::digest::{SHA256, digest};
-use ring::hmac;
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::hmac;
 
 use super::super::hash::decode;
 

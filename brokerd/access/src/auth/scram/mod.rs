@@ -14,7 +14,7 @@ use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use brokerd_config::Authenticator;
 use keys::Keys;
 use messages::ClientFirst;
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 use super::mechanism::{Conversation, Mechanism, Step};
 use super::throttle::Throttle;

@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
 use proptest::prelude::*;
-use ring::digest::{SHA256, digest};
-use ring::{hmac, pbkdf2};
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{hmac, pbkdf2};
 
 use super::keys::Keys;
 use super::{BASE64_STANDARD, Engine, messages};

@@ -401,6 +401,6 @@ fn assigned_client_id() -> String {
     let mut random = [0_u8; 15];
     // Ignoring the error is safe: colliding ids only cause a takeover. Besides, TLS and gossip need randomness too, so
     // the node cannot serve without it.
-    let _ = ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut random);
+    let _ = aws_lc_rs::rand::SecureRandom::fill(&aws_lc_rs::rand::SystemRandom::new(), &mut random);
     random.iter().fold(String::from("auto-"), |id, byte| id + &format!("{byte:02x}"))
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use http_body_util::{Full, BodyExt};
+use bytes::Bytes;
 use files::users::{DEMOTED, User, UserFile};
 use hyper::header::CONTENT_TYPE;
 
@@ -10,19 +12,18 @@ use crate::call::Call;
 
 const NO_HEADER: &str =
     "the file is no JSON list, and has no header with `user_id`: begin it with the line `user_id,password`";
+const NO_FILE: &str = "the form must have a file in the field `filename`, and no other field";
 const SUPERUSER: &str = "is a superuser: use a group with the rule `allow all all #`";
 
 /// The result has no errors.
-pub(super) fn read(call: &Call, superusers: &BTreeSet<String>) -> Result<UserFile, ApiError> {
+pub(super) async fn read(call: &Call, superusers: &BTreeSet<String>) -> Result<UserFile, ApiError> {
     let refusal = |why: &str| ApiError::bad_request(format!("nothing was done: {why}"));
     let kind = call.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    let boundary = kind.strip_prefix("multipart/form-data").and_then(|rest| rest.split_once("boundary="));
-    let bytes = match boundary.and_then(|(_, rest)| rest.split(';').next()) {
-        Some(boundary) => form_file(&call.body, boundary.trim().trim_matches('"'))
-            .ok_or_else(|| refusal("the form must have a file in the field `filename`, and no other field"))?,
-        None => &call.body,
+    let bytes = match multer::parse_boundary(kind) {
+        Ok(boundary) => form_file(call.body.clone(), boundary).await.ok_or_else(|| refusal(NO_FILE))?,
+        Err(_) => call.body.clone(),
     };
-    let text = files::decode(bytes.to_vec()).map_err(|why| refusal(&format!("the file {why}")))?;
+    let text = files::decode(&bytes).map_err(|why| refusal(&format!("the file {why}")))?;
     let file = files::users::read(&text).ok_or_else(|| refusal(NO_HEADER))?;
     let superuser =
         file.users.iter().find_map(|(place, user)| Some(format!("{place}: {}", contradiction(user, superusers)?)));
@@ -40,34 +41,30 @@ fn contradiction(user: &User, superusers: &BTreeSet<String>) -> Option<&'static 
     (user.is_superuser == Some(true) && !superusers.contains(&user.user_id)).then_some(SUPERUSER)
 }
 
-/// The file in a form (RFC 7578). Its field is `filename`, and must be the only one.
-fn form_file<'a>(body: &'a [u8], boundary: &str) -> Option<&'a [u8]> {
-    let border = format!("\r\n--{boundary}");
-    let (part, rest) = split_once(body.strip_prefix(&border.as_bytes()[2..])?, border.as_bytes())?;
-    let (head, file) = split_once(part, b"\r\n\r\n")?;
-    (rest.starts_with(b"--") && split_once(head, b"; name=\"filename\"").is_some()).then_some(file)
+/// The file in a form. Its field is `filename`, and must be the only one.
+async fn form_file(body: Bytes, boundary: String) -> Option<Bytes> {
+    let mut form = multer::Multipart::new(Full::new(body).into_data_stream(), boundary);
+    let field = form.next_field().await.ok()??;
+    let (is_named, file) = (field.name() == Some("filename"), field.bytes().await.ok()?);
+    (is_named && form.next_field().await.ok()?.is_none()).then_some(file)
 }
 
-fn split_once<'a>(bytes: &'a [u8], mark: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
-    let at = bytes.windows(mark.len()).position(|window| window == mark)?;
-    Some((&bytes[..at], &bytes[at + mark.len()..]))
-}
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn users(kind: &str, body: &str) -> Result<Vec<User>, String> {
+    async fn users(kind: &str, body: &str) -> Result<Vec<User>, String> {
         let headers = [(CONTENT_TYPE, kind.parse().unwrap())].into_iter().collect();
         let (parts, query, body, from) = (Vec::new(), Vec::new(), body.to_owned().into(), [127, 0, 0, 1].into());
         let call = Call { parts, query, headers, body, caller: None, from };
-        let file = read(&call, &BTreeSet::new()).map_err(|refusal| refusal.message)?;
+        let file = read(&call, &BTreeSet::new()).await.map_err(|refusal| refusal.message)?;
         Ok(file.users.into_iter().map(|(_, user)| user).collect())
     }
 
-    #[test]
-    fn json_and_csv_give_same_users() {
+    #[tokio::test]
+    async fn json_and_csv_give_same_users() {
         let json = r#"[{"user_id": "ann", "password": "a,b", "is_superuser": false}, {"user_id": "bob", "salt": "s", "is_superuser": null}]"#;
         let csv = "User_ID, password, salt, is_superuser\r\nann,\"a,b\",, false\r\n \r\nbob , , s,\r\n";
         let form = |text| {
@@ -75,17 +72,17 @@ mod tests {
                 "Content-Disposition: form-data; name=\"filename\"; filename=\"users\"\r\nContent-Type: text/csv";
             format!("--x1\r\n{head}\r\n\r\n{text}\r\n--x1--\r\n")
         };
-        let wanted = users("application/json", json).unwrap();
+        let wanted = users("application/json", json).await.unwrap();
         assert_eq!((wanted.len(), &*wanted[0].password, &*wanted[1].salt), (2, "a,b", "s"));
-        assert_eq!(users("text/csv", csv).as_ref(), Ok(&wanted));
+        assert_eq!(users("text/csv", csv).await.as_ref(), Ok(&wanted));
         let spreadsheet = "user_id;password;salt;is_superuser;note\nann;a,b;;FALSE;hall 2\nbob;;s;;\n";
         for text in [json, csv, spreadsheet] {
-            assert_eq!(users("multipart/form-data; boundary=x1", &form(text)).as_ref(), Ok(&wanted), "{text}");
+            assert_eq!(users("multipart/form-data; boundary=x1", &form(text)).await.as_ref(), Ok(&wanted), "{text}");
         }
     }
 
-    #[test]
-    fn errors_show_position_but_no_password() {
+    #[tokio::test]
+    async fn errors_show_position_but_no_password() {
         for (kind, body, wanted) in [
             ("application/json", r#"[{"user_id": "a"}, {"password": 1234}]"#, "user 2 of the list: is not a user"),
             ("application/json", r#"[{"user_id": "a", "expires": "1234"}]"#, "has `expires`, which is unknown"),
@@ -97,9 +94,9 @@ mod tests {
             ("text/csv", "ann,1234\nbob,x\n", "has no header"),
             ("text/csv", "user_id,password,Password\na,b,1234\n", "the column `Password` is unknown"),
             ("text/csv", "user_id,password,,\na,b,1234,\n", "the column number 3 is unknown"),
-            ("multipart/form-data; boundary=x", "--x\r\n; name=\"other\"\r\n\r\n1234\r\n--x--", "the field `filename`"),
+            ("multipart/form-data; boundary=x", "--x\r\nContent-Disposition: form-data; name=\"other\"\r\n\r\n1234\r\n--x--", "the field `filename`"),
         ] {
-            let why = users(kind, body).unwrap_err();
+            let why = users(kind, body).await.unwrap_err();
             assert!(why.contains(wanted) && !why.contains("1234"), "{body}: {why}");
         }
     }

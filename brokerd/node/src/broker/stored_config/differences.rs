@@ -12,7 +12,7 @@ use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AskRequest, NodeAnswer, NodeQuestion, Nothing};
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 use tokio::time::Instant;
 
 use super::StoredConfig;

@@ -4,7 +4,7 @@
 use std::io::{Error, ErrorKind, Result};
 use std::path::Path;
 
-use ring::rand::{SecureRandom, SystemRandom};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 /// Long enough to be unguessable.
 pub(super) type DirectoryMark = [u8; 16];

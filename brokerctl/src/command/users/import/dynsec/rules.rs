@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use super::file::{Acl, DefaultAclAccess, File, Role};
-use crate::rules::quoted;
+use files::words::quoted;
 
 pub(super) struct Rules<'f> {
     file: &'f File,
