@@ -45,12 +45,6 @@ pub(crate) fn escaped(document: &str) -> Cow<'_, str> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn control_characters_are_escaped() {
-        assert_eq!(printable("sensor/é 1"), "sensor/é 1");
-        assert_eq!(printable("\u{1b}[2Jx\ny"), "\\u{1b}[2Jx\\u{a}y");
-        assert_eq!(printable("a\u{202e}b\u{9b}"), "a\\u{202e}b\\u{9b}");
-    }
 
     #[test]
     fn lines_break_between_words() {

@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn bom_crlf_and_comments_are_ignored() {
-        let text = files::decode("\u{feff}# a\r\n\r\n  listener 1883  0.0.0.0 \r\nuser".into()).unwrap();
+        let text = files::decode("\u{feff}# a\r\n\r\n  listener 1883  0.0.0.0 \r\nuser").unwrap();
         let lines = parse_lines(&text, Path::new("m.conf"), 0);
         assert_eq!(names(&lines), [("listener", "1883  0.0.0.0"), ("user", "")]);
         assert_eq!(lines[1].place, Location { file: "m.conf".into(), line: 4 });

@@ -123,7 +123,7 @@ async fn file_saved_on_windows_is_editable() {
     assert!(login(&path, "ann", b"new").await.is_ok() && login(&path, "bob", b"his").await.is_ok());
     std::fs::write(&path, b"b\xf6b:x\n").unwrap();
     let (code, told) = run_failing(&["--stdin", &file, "ann"], b"x");
-    assert!(code == 1 && told.contains("byte 0xF6 in line 1: save it as UTF-8"), "{code}, {told}");
+    assert!(code == 1 && told.contains("is not UTF-8 text in line 1: save it as UTF-8"), "{code}, {told}");
 }
 
 #[test]

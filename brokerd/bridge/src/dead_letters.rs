@@ -180,7 +180,7 @@ fn encode(envelope: &Envelope, direction: Direction, why: &str, wall: u64) -> Me
     let mut properties = Vec::new();
     codec::put_user_property(&mut properties, PROPERTY_NAME, &facts);
     properties.extend_from_slice(message.properties());
-    let mut letter = Message::new(message.topic(), &properties, message.payload());
+    let mut letter = Message::from_parts(message.topic(), message.metadata(), &properties, message.payload());
     letter.qos = Qos::AtLeastOnce;
     letter
 }
@@ -192,7 +192,7 @@ fn decode(packet_id: PacketId, stored: &Message) -> DeadLetter {
         _ => None,
     };
     let own = facts.map_or(0, |facts| 5 + PROPERTY_NAME.len() + facts.len());
-    let mut message = Message::new(stored.topic(), &stored.properties()[own..], stored.payload());
+    let mut message = Message::from_parts(stored.topic(), stored.metadata(), &stored.properties()[own..], stored.payload());
     let mut words = facts.unwrap_or_default().splitn(7, ' ');
     let id = words.next().and_then(|id| u128::from_str_radix(id, 16).ok());
     let id = id.unwrap_or_else(|| {

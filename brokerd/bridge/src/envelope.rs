@@ -29,7 +29,7 @@ pub(crate) fn topic_hash(message: &Message) -> u64 {
 
 /// Identifies the tenant of a message in sets and maps. 0 without a tenant.
 pub(crate) fn tenant_key(message: &Message) -> u64 {
-    match mqtt::publisher::tenant_of(message) {
+    match message.tenant() {
         "" => 0,
         tenant => xxhash_rust::xxh3::xxh3_64(tenant.as_bytes()).max(1),
     }

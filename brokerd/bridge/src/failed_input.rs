@@ -3,9 +3,8 @@
 //! It passes the bridge's queue, so that its publisher's acknowledgement covers it. There its topic is `$rule/BRIDGE`,
 //! which the queue subscribes to, but no topic line can send. See `docs/contributing/store-format.md`.
 
+use mqtt::{Metadata, Publisher, Message, Qos};
 use mqtt::codec::{self, Property, put_user_property};
-use mqtt::publisher::Publisher;
-use mqtt::{Message, Qos};
 
 const TOPIC_PREFIX: &str = "$rule/";
 const RULE: &str = "brokerd-rule";
@@ -32,7 +31,6 @@ impl<'a> FailedInput<'a> {
     #[must_use]
     pub fn encode(&self, bridge: &str, publisher: Option<Publisher<'_>>) -> Message {
         let mut properties = Vec::new();
-        publisher.into_iter().for_each(|publisher| publisher.encode(&mut properties));
         for (name, value) in [(RULE, self.rule), (TOPIC, self.topic), (ERROR, &self.error.replace('\0', ""))] {
             put_user_property(&mut properties, name, value);
         }
@@ -45,7 +43,8 @@ impl<'a> FailedInput<'a> {
             put_user_property(&mut properties, FIELDS, part);
             rest = after;
         }
-        let mut message = Message::new(&[TOPIC_PREFIX, bridge].concat(), &properties, self.payload.unwrap_or_default());
+        let (topic, metadata) = ([TOPIC_PREFIX, bridge].concat(), Metadata::of(publisher, ""));
+        let mut message = Message::from_parts(&topic, metadata, &properties, self.payload.unwrap_or_default());
         message.qos = Qos::AtLeastOnce;
         message
     }

@@ -1,9 +1,8 @@
 //! The user property that a bridge adds to each message to detect loops. Only MQTT 5.0 can carry it. It contains
 //! digests of the payload and the topic, because a response that copies the properties of its request is a new message.
 
-use mqtt::Message;
+use mqtt::{Message, Publisher};
 use mqtt::codec::{self, Property};
-use mqtt::publisher::Publisher;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::Direction;
@@ -106,7 +105,7 @@ impl Marks {
             }
             _ => true,
         };
-        out.extend_from_slice(&codec::filter_properties(Publisher::split(message.properties()).1, is_current));
+        out.extend_from_slice(&codec::filter_properties(message.properties(), is_current));
         let mut value = String::with_capacity(self.own.len() + 20);
         value.extend([&*self.own, "-", direction_tag(direction)]);
         for number in [payload, topic] {

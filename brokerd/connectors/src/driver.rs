@@ -14,7 +14,7 @@ use mqtt::codec::client::ServerPacket;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use super::link::{Link, message_of};
+use super::link::{Link, local_message_of};
 use super::queue::{self, Queue};
 use super::remote::Remote;
 use super::runner::Runner;
@@ -201,7 +201,7 @@ impl<'r> Driver<'r> {
                 if let ServerPacket::Publish(publish) = packet
                     && let Some(id) = publish.packet_id
                 {
-                    self.machine.dead_letter(id, &message_of(&publish, now));
+                    self.machine.dead_letter(id, &local_message_of(&publish, now).0);
                 }
                 true
             });

@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use mqtt::{bridge_header, Receipt, Metadata, Message, PacketId, ReasonCode, Time, Version};
 use bridge::{Failure, Kind};
 use brokerd_base::escape_for_log;
 use bytes::{Buf, BytesMut};
 use mqtt::codec::client::{self, ConnectOut, Connected, DISCONNECT, PINGREQ, ServerPacket};
 use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};
 use mqtt::packet::{AckKind, Publish};
-use mqtt::{Message, PacketId, ReasonCode, Time, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::Instant;
 
@@ -236,7 +236,18 @@ async fn write(writer: &mut WriteHalf<Box<dyn Stream>>, output: &[u8]) -> io::Re
 
 pub(super) fn message_of(publish: &Publish<'_>, now: Time) -> Message {
     // `Publish::forwardable` is for packets of clients, which have no Subscription Identifiers.
-    let mut message = Message::new(publish.topic, &codec::forwardable(publish.properties), publish.payload);
+    with_parts(publish, Metadata::default(), &codec::forwardable(publish.properties), now)
+}
+
+/// A message from a session of this broker. A dead letter has no receipt.
+pub(super) fn local_message_of(publish: &Publish<'_>, now: Time) -> (Message, Option<Receipt>) {
+    let all = codec::forwardable(publish.properties);
+    let (metadata, receipt, properties) = bridge_header::split(&all);
+    (with_parts(publish, metadata, properties, now), receipt)
+}
+
+fn with_parts(publish: &Publish<'_>, metadata: Metadata<'_>, properties: &[u8], now: Time) -> Message {
+    let mut message = Message::from_parts(publish.topic, metadata, properties, publish.payload);
     (message.qos, message.retain) = (publish.qos, publish.retain);
     message.expires_at = publish.expiry.map(|seconds| now.after_secs(seconds.into()));
     message

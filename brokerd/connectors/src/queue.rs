@@ -22,7 +22,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::Shared;
-use super::link::{Link, message_of};
+use super::link::{Link, local_message_of};
 
 /// This broker reads the whole queue from its store before CONNACK. The other broker closes a silent connection after 90 s.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(80);
@@ -260,10 +260,9 @@ fn check_ack(ack: &Ack<'_>) -> Result<(), Failure> {
 }
 
 fn envelope_of(publish: &Publish<'_>, now: Time) -> Envelope {
-    // Earlier versions queued messages for MQTT brokers without a receipt.
-    let Receipt { id, at, qos } = Receipt::of(&client::subscription_ids(publish.properties))
-        .unwrap_or_else(|| Receipt::new(random_id(), publish.qos, wall_millis()));
-    let mut message = message_of(publish, now);
+    let (mut message, receipt) = local_message_of(publish, now);
+    // A stored queue may have messages without a receipt: docs/contributing/store-format.md
+    let Receipt { id, at, qos } = receipt.unwrap_or_else(|| Receipt::new(random_id(), publish.qos, wall_millis()));
     message.qos = qos;
     Envelope { id, at, message }
 }

@@ -4,8 +4,8 @@ const BOM: char = '\u{feff}';
 ///
 /// # Errors
 /// Names the line with the first invalid byte, and says how to save the file.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (text, encoding, is_invalid) = encoding_rs::UTF_8.decode(bytes);
+pub fn decode(bytes: impl AsRef<[u8]>) -> Result<String, String> {
+    let (text, encoding, is_invalid) = encoding_rs::UTF_8.decode(bytes.as_ref());
     let line_of = |wanted: char| text.find(wanted).map(|at| text[..at].matches('\n').count() + 1);
     if is_invalid && let Some(line) = line_of(char::REPLACEMENT_CHARACTER) {
         return Err(format!("is not {} text in line {line}: save it as UTF-8", encoding.name()));

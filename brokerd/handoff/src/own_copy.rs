@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use store::legacy::Form;
 use store::{ChunkAck, ReplicaStore, SetAsideReason, StoreError, set_aside};
 use tokio::time::timeout;
 
@@ -43,7 +44,7 @@ impl Handoff {
         }
         let id = new_id(self.name(), self.parts.network.generation(), format_args!("copy/{}", own.store));
         let name = directory_name(own.store, id);
-        self.outgoing.start();
+        self.outgoing.start(Form::Typed);
         let written = self.write_copy(name.clone()).await;
         self.outgoing.stop();
         let replicas = self.parts.replicas.clone();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use store::legacy::Form;
 use store::RowChunk;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -48,7 +49,7 @@ impl Handoff {
             let id = new_id(&own.name, own.generation, format_args!("replica/{count}"));
             let replica = Replica { node: target.name.clone(), id };
             tracing::info!(holder = target.name, "copying the sessions of this node to their replica");
-            self.outgoing.start();
+            self.outgoing.start(Form::Typed);
             self.state.lock().is_copying = !unfit.contains_key(&target.name);
             if !unfit.contains_key(&target.name) {
                 self.outgoing.explain(format!("the replica is being sent to `{}`", target.name));

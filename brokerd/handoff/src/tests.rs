@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use store::legacy::Form;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Candidate, Epoch, Replayed, Service, outbox_id};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
@@ -209,7 +210,7 @@ impl FailingStore {
         message.id = outbox_id(7, 0, 1);
         let row = Unsettled { message: message.into(), expires_at: None, retained_at: 0, publisher: 0, group: None };
         owner.write(vec![Op::PutNote(Box::new(Note::Outbox(row)))]).await.unwrap();
-        outgoing.start();
+        outgoing.start(Form::Typed);
         while held.commits().is_none() {
             held.take(&outgoing.next().await, 0).unwrap();
         }
@@ -241,7 +242,8 @@ impl FailingStore {
                 next_seq: 1,
                 first_serial: 1,
                 serials: 1,
-            };
+details: store::SessionDetails::default(),
+};
             sessions.push(client_id, 1, Some(&record));
         }
         self.owner.insert_sessions(sessions).await.unwrap();

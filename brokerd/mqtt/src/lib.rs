@@ -2,14 +2,15 @@
 
 #![warn(missing_docs)]
 
+pub mod bridge_header;
 pub mod bridge_topic;
 pub mod chunks;
 pub mod codec;
 pub mod message;
+mod metadata;
 pub mod mountpoint;
 pub mod packet;
 pub mod pool;
-pub mod publisher;
 pub mod reason;
 pub mod receipt;
 pub mod session;
@@ -22,5 +23,6 @@ mod types;
 
 pub use message::{Message, MessageId};
 pub use reason::ReasonCode;
-pub use receipt::Receipt;
+pub use metadata::{Metadata, Publisher};
+pub use receipt::{Receipt, Tags};
 pub use types::{PacketId, Qos, RetainHandling, Time, Version};

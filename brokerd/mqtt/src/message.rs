@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::publisher::Publisher;
-use crate::{Qos, Time, codec, text};
+use crate::{Metadata, Publisher, Qos, Time, codec, text};
 
 /// The length of the properties needs only 28 bits. The other bits are flags, so that a delivery tests one word and a
 /// message does not grow.
 const LENGTH_MASK: u32 = (1 << 28) - 1;
 const CONTROL_IN_TOPIC: u32 = 1 << 31;
 const CONTROL_IN_PROPERTIES: u32 = 1 << 30;
-const HAS_PUBLISHER: u32 = 1 << 29;
+const HAS_METADATA: u32 = 1 << 29;
+/// Metadata begins with its length.
+const METADATA_PREFIX: usize = size_of::<u32>();
 pub(crate) const UNREPEATABLE: u32 = 1 << 28;
 
 /// Identifies a message across the cluster. Frames, queues and stores keep the identity, to detect duplicates.
@@ -29,7 +30,7 @@ impl MessageId {
     pub const EVENTS: u16 = 0xfe00;
 }
 
-/// An application message. Topic, properties and payload share one allocation, in this order.
+/// An application message. Topic, metadata, properties and payload share one allocation, in this order.
 #[derive(Debug, Clone, Default, Eq)]
 pub struct Message {
     /// The identity, which all copies share.
@@ -41,7 +42,7 @@ pub struct Message {
     /// The expiry time on the clock of this process. The 5.0 Message Expiry Interval counts from the arrival.
     pub expires_at: Option<Time>,
     topic_len: u16,
-    /// The length and flags: see [`LENGTH_MASK`].
+    /// The length of metadata and properties, and flags: see [`LENGTH_MASK`].
     pub(crate) properties_len: u32,
     bytes: Vec<u8>,
 }
@@ -69,38 +70,99 @@ impl Message {
     }
 
     pub(crate) fn set_contents(&mut self, topic: &str, properties: &[u8], payload: &[u8]) {
+        self.fill(topic, properties, properties, payload);
+    }
+
+    /// `middle` lies between topic and payload, and ends with `properties`.
+    #[inline(always)]
+    fn fill(&mut self, topic: &str, middle: &[u8], properties: &[u8], payload: &[u8]) {
         let topic_len = u16::try_from(topic.len()).unwrap_or(0);
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
-        bytes.reserve_exact(usize::from(topic_len) + properties.len() + payload.len());
+        bytes.reserve_exact(usize::from(topic_len) + middle.len() + payload.len());
         bytes.extend_from_slice(&topic.as_bytes()[..usize::from(topic_len)]);
-        bytes.extend_from_slice(properties);
+        bytes.extend_from_slice(middle);
         bytes.extend_from_slice(payload);
-        let mut properties_len = u32::try_from(properties.len()).unwrap_or(0) & LENGTH_MASK;
+        let mut properties_len = u32::try_from(middle.len()).unwrap_or(0) & LENGTH_MASK;
         if text::has_control_character(topic) {
             properties_len |= CONTROL_IN_TOPIC;
         }
-        if !properties.is_empty() {
-            properties_len |= property_flags(properties);
+        if !properties.is_empty() && codec::has_control_character(properties) {
+            properties_len |= CONTROL_IN_PROPERTIES;
         }
         *self = Self { topic_len, properties_len, bytes, ..Self::default() };
     }
 
-    /// Returns a copy that names this publisher, or none. Any earlier publisher property is removed.
+    /// Like [`Self::new`], with metadata.
     #[must_use]
-    pub fn with_publisher(&self, publisher: Option<Publisher<'_>>) -> Self {
-        crate::publisher::with_owner(self, publisher, "")
+    pub fn from_parts(topic: &str, metadata: Metadata<'_>, properties: &[u8], payload: &[u8]) -> Self {
+        if metadata == Metadata::default() {
+            return Self::new(topic, properties, payload);
+        }
+        let mut middle = Vec::with_capacity(64 + properties.len());
+        middle.extend_from_slice(&[0; METADATA_PREFIX]);
+        metadata.encode(&mut middle);
+        let length = (middle.len() - METADATA_PREFIX) as u32;
+        middle[..METADATA_PREFIX].copy_from_slice(&length.to_ne_bytes());
+        middle.extend_from_slice(properties);
+        let mut message = Self::default();
+        message.fill(topic, &middle, properties, payload);
+        message.properties_len |= HAS_METADATA;
+        message
     }
 
-    /// Whether the first property names a [`Publisher`].
+    /// Whether any field of [`Self::metadata`] is set.
     #[must_use]
-    pub const fn has_publisher(&self) -> bool {
-        self.properties_len & HAS_PUBLISHER != 0
+    pub const fn has_metadata(&self) -> bool {
+        self.properties_len & HAS_METADATA != 0
     }
 
-    /// Whether some clients must not receive the message unchanged.
-    pub(crate) const fn needs_filtering(&self) -> bool {
-        self.properties_len >= HAS_PUBLISHER
+    /// What the broker knows about the message beside its content.
+    #[inline]
+    #[must_use]
+    pub fn metadata(&self) -> Metadata<'_> {
+        if self.has_metadata() { Metadata::decode(self.encoded_metadata()).unwrap_or_default() } else { Metadata::default() }
+    }
+
+    /// The input of [`Metadata::decode`]. Empty without metadata.
+    #[inline]
+    #[must_use]
+    pub fn encoded_metadata(&self) -> &[u8] {
+        if self.has_metadata() { self.split_middle().0 } else { &[] }
+    }
+
+    /// See [`Metadata::publisher`].
+    #[inline]
+    #[must_use]
+    pub fn publisher(&self) -> Option<Publisher<'_>> {
+        self.metadata().publisher
+    }
+
+    /// See [`Metadata::tenant`].
+    #[inline]
+    #[must_use]
+    pub fn tenant(&self) -> &str {
+        self.metadata().tenant
+    }
+
+    #[inline]
+    fn middle(&self) -> &[u8] {
+        let start = usize::from(self.topic_len);
+        &self.bytes[start..start + (self.properties_len & LENGTH_MASK) as usize]
+    }
+
+    /// The metadata and the properties, if there is metadata.
+    #[inline(never)]
+    fn split_middle(&self) -> (&[u8], &[u8]) {
+        let split = self.middle().split_first_chunk();
+        split.and_then(|(length, rest)| rest.split_at_checked(u32::from_ne_bytes(*length) as usize)).unwrap_or_default()
+    }
+
+
+    /// The properties of a message that every client may get as it is, and that has no metadata.
+    #[inline(always)]
+    pub(crate) fn plain_properties(&self) -> Option<&[u8]> {
+        (self.properties_len < HAS_METADATA).then(|| self.middle())
     }
 
     /// Whether the topic or a property has a character that some clients refuse: a control character or a non-character.
@@ -126,10 +188,10 @@ impl Message {
     }
 
     /// The encoded 5.0 properties for subscribers, without a length.
+    #[inline]
     #[must_use]
     pub fn properties(&self) -> &[u8] {
-        let start = usize::from(self.topic_len);
-        &self.bytes[start..start + (self.properties_len & LENGTH_MASK) as usize]
+        if self.has_metadata() { self.split_middle().1 } else { self.middle() }
     }
 
     /// The payload.
@@ -160,12 +222,6 @@ impl Message {
     }
 }
 
-#[inline(never)]
-fn property_flags(properties: &[u8]) -> u32 {
-    let others = Publisher::split(properties).1;
-    let publisher = if others.len() < properties.len() { HAS_PUBLISHER } else { 0 };
-    publisher | if codec::has_control_character(others) { CONTROL_IN_PROPERTIES } else { 0 }
-}
 
 /// A message that its receivers share.
 pub type SharedMessage = Arc<Message>;
@@ -195,7 +251,19 @@ impl Message {
     /// A copy that differs only in its encoded properties.
     #[must_use]
     pub fn with_properties(&self, properties: &[u8]) -> Self {
-        let mut copy = Self::new(self.topic(), properties, self.payload());
+        self.with(self.metadata(), properties)
+    }
+
+    /// A copy that differs only in its metadata.
+    #[must_use]
+    pub fn with_metadata(&self, metadata: Metadata<'_>) -> Self {
+        self.with(metadata, self.properties())
+    }
+
+    /// A copy that differs only in its metadata and its encoded properties.
+    #[must_use]
+    pub fn with(&self, metadata: Metadata<'_>, properties: &[u8]) -> Self {
+        let mut copy = Self::from_parts(self.topic(), metadata, properties, self.payload());
         copy.id = self.id;
         copy.qos = self.qos;
         copy.retain = self.retain;

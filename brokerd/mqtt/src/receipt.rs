@@ -1,15 +1,60 @@
-//! The metadata of a message that a bridge needs, but that no PUBLISH contains. It is encoded as Subscription
-//! Identifiers, because queues, stores and other nodes already keep these with each delivery. So the stored format is
-//! unchanged, and other sessions pay nothing.
+//! What a queue keeps with one receiver's copy of a message.
 
 use crate::session::Delivery;
 use crate::{MessageId, Qos};
 
-/// Data bits in each identifier. The bit above them is always set, because 0 is not a valid Subscription Identifier.
-const BITS_PER_ID: u32 = 27;
-const ID_DATA_MASK: u128 = (1 << BITS_PER_ID) - 1;
-const SUB_IDS_FOR_UUID: u32 = 5;
-const SUB_IDS_FOR_TIME_AND_QOS: u32 = 2;
+/// A client gets Subscription Identifiers. A bridge or a history has no use for them, and gets a receipt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tags {
+    /// The identifiers of all matching subscriptions.
+    Subscriptions(Box<[u32]>),
+    /// Boxed, so that the deliveries to clients stay small.
+    Receipt(Box<Receipt>),
+}
+
+impl Default for Tags {
+    #[inline]
+    fn default() -> Self {
+        Self::Subscriptions(Box::default())
+    }
+}
+
+/// Leaves out 0, which stands for a subscription without an identifier.
+impl FromIterator<u32> for Tags {
+    fn from_iter<I: IntoIterator<Item = u32>>(ids: I) -> Self {
+        Self::Subscriptions(ids.into_iter().filter(|id| *id != 0).collect())
+    }
+}
+
+impl Tags {
+    /// For one subscription. 0 stands for no identifier.
+    #[inline]
+    #[must_use]
+    pub fn of_subscription(id: u32) -> Self {
+        if id == 0 { Self::default() } else { Self::Subscriptions(Box::new([id])) }
+    }
+
+    /// Whether there is neither an identifier nor a receipt.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        matches!(self, Self::Subscriptions(ids) if ids.is_empty())
+    }
+
+    /// Empty with a receipt.
+    #[inline]
+    #[must_use]
+    pub fn subscription_ids(&self) -> &[u32] {
+        if let Self::Subscriptions(ids) = self { ids } else { &[] }
+    }
+
+    /// `None` for a client.
+    #[inline]
+    #[must_use]
+    pub fn receipt(&self) -> Option<Receipt> {
+        if let Self::Receipt(receipt) = self { Some(**receipt) } else { None }
+    }
+}
 
 /// The id, queue time and original QoS of a message in a bridge's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,32 +78,11 @@ impl Receipt {
     #[cold]
     #[inline(never)]
     pub fn sign(delivery: &mut Delivery, now: u64) {
-        delivery.subscription_ids = Self::new(delivery.message.id, delivery.message.qos, now).identifiers();
+        delivery.tags = Tags::Receipt(Box::new(Self::new(delivery.message.id, delivery.message.qos, now)));
         delivery.qos = Qos::AtLeastOnce;
     }
 
-    /// Decodes a receipt. `None` if these are ordinary Subscription Identifiers.
-    #[must_use]
-    pub fn of(identifiers: &[u32]) -> Option<Self> {
-        let (id, rest) = identifiers.split_at_checked(SUB_IDS_FOR_UUID as usize)?;
-        if rest.len() != SUB_IDS_FOR_TIME_AND_QOS as usize {
-            return None;
-        }
-        let joined = |parts: &[u32]| {
-            parts.iter().rev().fold(0, |value, part| value << BITS_PER_ID | u128::from(*part) & ID_DATA_MASK)
-        };
-        let rest = joined(rest);
-        Some(Self { id: joined(id), at: u64::try_from(rest >> 2).ok()?, qos: Qos::from_bits((rest & 3) as u8)? })
-    }
 
-    fn identifiers(self) -> Box<[u32]> {
-        let part = |value: u128, at: u32| 1 << BITS_PER_ID | (value >> (at * BITS_PER_ID) & ID_DATA_MASK) as u32;
-        let rest = u128::from(self.at) << 2 | self.qos as u128;
-        (0..SUB_IDS_FOR_UUID)
-            .map(|at| part(self.id, at))
-            .chain((0..SUB_IDS_FOR_TIME_AND_QOS).map(|at| part(rest, at)))
-            .collect()
-    }
 }
 
 /// Converts a message id to a UUID of version 8 (RFC 9562), which databases store in 16 bytes. Delayed messages and
@@ -85,18 +109,6 @@ const fn uuid_of_event(id: MessageId) -> u128 {
 mod tests {
     use super::*;
 
-    #[test]
-    fn receipt_round_trips_through_subscription_ids() {
-        for qos in [Qos::AtMostOnce, Qos::AtLeastOnce, Qos::ExactlyOnce] {
-            for id in [0, 1, u128::MAX, u128::MAX / 3] {
-                let receipt = Receipt { id, at: 4_102_444_800_000, qos };
-                let identifiers = receipt.identifiers();
-                assert!(identifiers.iter().all(|part| (1..1 << 28).contains(part)), "{identifiers:?}");
-                assert_eq!(Receipt::of(&identifiers), Some(receipt));
-            }
-        }
-        assert_eq!(Receipt::of(&[1]), None);
-    }
 
     #[test]
     fn different_messages_have_different_uuids() {

@@ -4,8 +4,7 @@ use std::cell::OnceCell;
 use std::net::IpAddr;
 
 use mqtt::codec::{Property, properties};
-use mqtt::publisher::Publisher;
-use mqtt::{Message, Qos};
+use mqtt::{Publisher, Message, Qos};
 
 use crate::budget::Budget;
 use crate::details::Details;
@@ -380,7 +379,7 @@ const fn is_about_delivery(details: Details<'_>) -> bool {
 
 /// The publisher, if `clientid` is the subscriber.
 fn sender<'a>(message: &'a Message, details: Details<'_>) -> Option<Publisher<'a>> {
-    is_about_delivery(details).then(|| Publisher::split(message.properties()).0).flatten()
+    is_about_delivery(details).then(|| message.publisher()).flatten()
 }
 
 fn client_attributes<'a>(details: Details<'a>, budget: &mut Budget) -> Result<Value<'a>> {
@@ -433,7 +432,7 @@ fn message_field<'a>(
 }
 
 fn publish_properties<'a>(publication: &Publication<'a>, budget: &mut Budget) -> Result<Value<'a>> {
-    let encoded = Publisher::split(publication.message.properties()).1;
+    let encoded = publication.message.properties();
     budget.charge_read(encoded.len() * 4)?;
     let (mut all, mut user, mut pairs) = (Vec::new(), Vec::new(), Vec::new());
     for property in properties(encoded) {

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use mqtt::{Metadata, Publisher, Message, Qos};
 use mqtt::codec::put_user_property;
-use mqtt::publisher::Publisher;
-use mqtt::{Message, Qos};
 
 use crate::action::{Action, Republished, check_topic, unknown_bridge};
 use crate::budget::{Budget, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};
@@ -261,7 +260,7 @@ impl Rule {
         limits: Limits,
     ) -> Option<Output> {
         let topic = self.definition.on_error.as_ref()?;
-        let original = input.message().map(|message| Publisher::split(message.properties()).1);
+        let original = input.message().map(|message| message.properties());
         let mut properties = original.unwrap_or_default().to_vec();
         for (name, value) in [("rule", self.id()), ("topic", input.topic()), ("error", &failure.to_string())] {
             put_user_property(&mut properties, &format!("brokerd-{name}"), value);
@@ -320,7 +319,7 @@ fn run_action(
             if !mqtt::topic::valid_name(&topic) {
                 return Err(Failure::new("the topic is too long for the queue of a bridge"));
             }
-            let mut message = Message::new(&topic, &properties, &payload);
+            let mut message = Message::from_parts(&topic, Metadata::of(input.publisher(), ""), &properties, &payload);
             message.qos = Qos::AtLeastOnce;
             let expires_in = if let Input::Message(original) = input { original.expires_in } else { None };
             Ok(Output { rule, destination: Destination::Bridge(name.clone()), message, expires_in })

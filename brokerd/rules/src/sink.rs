@@ -277,7 +277,6 @@ impl Shape {
         budget: &mut Budget,
     ) -> Result<(Vec<u8>, Vec<u8>)> {
         let (Request { body, path, key }, mut properties) = (self.render(scope, budget)?, Vec::new());
-        scope.fields.input.publisher().into_iter().for_each(|publisher| publisher.encode(&mut properties));
         path.iter().for_each(|path| put_user_property(&mut properties, PATH_PROPERTY, path));
         if let Some(key) = key {
             crate::action::put_binary(&mut properties, CORRELATION_DATA, &key)?;

@@ -9,6 +9,8 @@
 pub mod archive;
 mod backend;
 pub mod backoff;
+mod details;
+mod drops;
 mod embedded;
 mod error;
 mod fan_out;
@@ -50,6 +52,8 @@ pub use embedded::replica::{
 };
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};
+pub use details::{Membership, RetainedCursor, SessionDetails, SessionTimes};
+pub use drops::{DropCause, Drops};
 pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
@@ -69,7 +73,7 @@ pub use embedded::replica::set_aside::{SET_ASIDE_MARK, SetAsideReason, SetAsideS
 pub use fan_out::{FAN_OUT_END, cursor_note, early_note, fan_out_position, session_has};
 pub use format::delayed_file::{decode_delayed_file, encode_delayed_file};
 pub use format::{
-    DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_message, encode_session,
+    DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_entry_as, encode_message, encode_message_as, encode_session, encode_session_as,
 };
 pub use front::overflow::allow_overflow;
 pub use front::queued_ids::{OVERFLOW_NOTE, QueuedIds};

@@ -1,7 +1,7 @@
 use std::num::NonZeroU32;
 
+use mqtt::{Tags, MessageId, PacketId, Qos};
 use mqtt::message::SharedMessage;
-use mqtt::{MessageId, PacketId, Qos};
 
 use crate::backend::Delayed;
 use crate::note::{Note, NoteKey};
@@ -20,7 +20,7 @@ pub enum Body {
 pub struct Entry {
     pub qos: Qos,
     pub retain: bool,
-    pub subscription_ids: Box<[u32]>,
+    pub tags: Tags,
     /// The serial of the shared subscription, if the client receives this copy as a member of a group.
     pub shared: Option<NonZeroU32>,
     pub expires_at: Option<UnixMillis>,
@@ -115,7 +115,9 @@ impl Op {
             Self::PutMessage(_, message) => message.heap_size(),
             Self::PutDelayed(delayed) => size_of::<Delayed>() + delayed.message.heap_size(),
             Self::Enqueue { entry: Entry { body: Body::Inline(message), .. }, .. } => message.heap_size(),
-            Self::SaveSession { record, .. } => record.subscriptions.len() * 96 + 256,
+            Self::SaveSession { record, .. } => {
+ size_of::<SessionRecord>() + record.subscriptions.len() * 96 + record.details.heap_size()
+},
             Self::PutRetained { topic, message, .. } => topic.len() + message.as_ref().map_or(0, |one| one.heap_size()),
             Self::DropRetained { topic, .. } => topic.len(),
             Self::PutNote(note) => match &**note {

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use mqtt::Version;
 use mqtt::session::{Granted, Will};
 
+use crate::{Membership, SessionDetails};
+
 /// The client id of a placeholder begins with this.
 const PLACEHOLDER_PREFIX: &str = "$ended/";
 const SUPERSEDED_PREFIX: &str = "$superseded/";
@@ -69,6 +71,7 @@ pub struct SessionRecord {
     pub next_seq: u64,
     pub first_serial: u32,
     pub serials: u32,
+    pub details: SessionDetails,
 }
 
 impl SessionRecord {
@@ -84,7 +87,15 @@ impl SessionRecord {
     #[must_use]
     pub fn into_placeholder(self, now: UnixMillis, random: u64) -> Self {
         let client_id = format!("{PLACEHOLDER_PREFIX}{random:016x}").into();
-        Self { client_id, expiry: 0, detached_at: Some(now), subscriptions: Vec::new(), will: None, ..self }
+        let (subscriptions, details) = Default::default();
+        Self { client_id, expiry: 0, detached_at: Some(now), subscriptions, will: None, details, ..self }
+    }
+
+    /// The current and former groups of the session.
+    #[must_use]
+    pub fn memberships(&self) -> Vec<Membership> {
+        let current = self.subscriptions.iter().filter(|granted| granted.is_shared()).map(Membership::from);
+        current.chain(self.details.former_groups.iter().cloned()).collect()
     }
 
     /// See [`Self::into_placeholder`].

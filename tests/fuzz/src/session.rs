@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, Qos, ReasonCode, Time, Version};
 use mqtt::codec::{self, Framed, Limits};
 use mqtt::session::{
     Capabilities, Closing, Delivery, Event, Outputs, Priorities, QueueLimits, ServerLimits, Session, SessionLimits,
     WhenFull, negotiate,
 };
-use mqtt::{Message, Qos, ReasonCode, Time, Version};
 
 const CODEC_LIMITS: Limits = Limits {
     max_packet_size: 10_000,
@@ -57,7 +57,7 @@ fn session_limits() -> SessionLimits {
         capabilities: Capabilities::default(),
         auth_timeout: 3_000,
         forward_control_characters: true,
-        gets_publishers: false,
+        gets_bridge_header: false,
     }
 }
 
@@ -238,10 +238,10 @@ impl Harness<'_> {
         message.expires_at = (flags & 4 != 0).then(|| self.now.after_secs(2));
         let shared =
             self.session.shared_subscriptions().next().filter(|_| flags & 8 != 0).map(|granted| granted.serial);
-        let subscription_ids = if flags & 16 == 0 { Box::default() } else { Box::from([1, 268_435_455]) };
+        let tags = if flags & 16 == 0 { Tags::default() } else { Tags::from_iter([1, 268_435_455]) };
         let retain = flags & 32 != 0;
         let shared = shared.and_then(std::num::NonZeroU32::new);
-        let delivery = Delivery { message: Arc::new(message), qos, retain, subscription_ids, shared };
+        let delivery = Delivery { message: Arc::new(message), qos, retain, tags, shared };
         self.delivered += 1;
         self.session.deliver(&delivery, &self.limits, self.now, &mut self.out);
     }

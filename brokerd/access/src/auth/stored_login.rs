@@ -1,12 +1,10 @@
 //! The login of a client, stored with a message that is published later, so that another process can authorize that
-//! message in the same way. The login replaces the message's [`Publisher`], which a node removes before it publishes.
+//! message in the same way. A node removes it from the message's [`Metadata`] before it publishes.
 
 use std::sync::Arc;
 
-use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+use mqtt::{Metadata, Message};
 use brokerd_base::metrics::Counter;
-use mqtt::Message;
-use mqtt::publisher::Publisher;
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -21,6 +19,8 @@ use super::{Action, Check, Connection, Identity, Policy};
 /// the CA certificates of its chain.
 const MAX_NAME: usize = 1024;
 const MAX_CA_BYTES: usize = 4096;
+/// In base64, as databases have it, this fills a field of 65,535 bytes.
+const MAX_LOGIN_BYTES: usize = 49_149;
 
 /// A stored format. It contains no secret.
 #[derive(PartialEq, prost::Message)]
@@ -122,8 +122,7 @@ impl StoredLogin {
     }
 
     fn from_message(message: &Message) -> Option<Self> {
-        let publisher = Publisher::split(message.properties()).0.filter(|it| it.client_id.is_empty())?;
-        Self::decode(&BASE64_STANDARD_NO_PAD.decode(publisher.username?).ok()?[..]).ok()
+        Self::decode(message.metadata().login?).ok()
     }
 
     fn context(&self) -> Option<LoginContext> {
@@ -139,18 +138,14 @@ impl StoredLogin {
 }
 
 impl Identity {
-    /// A copy of this client's will or delayed message, with its login, for a store or another node. A login that the
-    /// client forged is removed.
+    /// A copy of this client's will or delayed message, with its login, for a store or another node.
     #[must_use]
     pub fn attach_login(&self, client_id: &str, message: &Message) -> Message {
-        let login = StoredLogin::new(client_id, self, message);
-        let text = login.map(|login| BASE64_STANDARD_NO_PAD.encode(login.encode_to_vec()));
-        let stored =
-            message.with_publisher(text.as_deref().map(|text| Publisher { client_id: "", username: Some(text) }));
-        if text.is_some() && Publisher::split(stored.properties()).0.and_then(|it| it.username) != text.as_deref() {
+        let mut login = StoredLogin::new(client_id, self, message).map(|login| login.encode_to_vec());
+        if login.take_if(|login| login.len() > MAX_LOGIN_BYTES).is_some() {
             Counter::LoginTooLarge.count_in_process(1);
         }
-        stored
+        message.with_metadata(Metadata { login: login.as_deref(), ..Metadata::default() })
     }
 }
 
@@ -160,13 +155,13 @@ impl Policy {
     #[must_use]
     pub fn detach_login(&self, identity: &Identity, message: &mut Message) -> Identity {
         let mut identity = identity.clone();
-        if message.has_publisher() {
+        if message.has_metadata() {
             if identity.known_login().is_none()
                 && let Some(login) = self.restore_login(&identity, message)
             {
                 identity.login = Some(Arc::new(login));
             }
-            *message = message.with_publisher(None);
+            *message = message.with_metadata(Metadata::default());
         }
         identity
     }
@@ -213,8 +208,7 @@ mod tests {
     const STORED: &[u8] = b"\x12\x07\x0a\x01g\x10\x07\x20\x01\x22\x05tls:a\x2a\x01c";
 
     fn message(login: &[u8]) -> Message {
-        let text = BASE64_STANDARD_NO_PAD.encode(login);
-        Message::new("t", b"", b"x").with_publisher(Some(Publisher { client_id: "", username: Some(&text) }))
+        Message::from_parts("t", Metadata { login: Some(login), ..Metadata::default() }, b"", b"x")
     }
 
     fn ann() -> Identity {
@@ -243,8 +237,8 @@ mod tests {
     }
 
     #[test]
-    fn forged_or_damaged_login_is_ignored() {
-        assert!(!ann().attach_login("c", &message(STORED)).has_publisher());
+    fn foreign_or_damaged_login_is_ignored() {
+        assert!(!ann().attach_login("c", &message(STORED)).has_metadata());
         for (has_external_logins, login) in [(false, STORED), (true, &STORED[..5])] {
             let rules = Policy { has_external_logins, ..Policy::default() };
             assert_eq!(rules.detach_login(&ann(), &mut message(login)), ann());

@@ -1,7 +1,7 @@
 //! Lists and purges the queue of a client whose session is on this node.
 
 use brokerd_engine::worker::{QueueError, QueueListing, QueuedMessage};
-use mqtt::publisher::Publisher;
+use mqtt::Publisher;
 use mqtt::session::Stage;
 use proto::admin::{QueryPurged, QueryQueue, QueryQueuePage, QueryQueued};
 
@@ -50,7 +50,7 @@ fn row(queued: &QueuedMessage, with_payload: bool) -> QueryQueued {
     if with_payload {
         row.payload = payload[..payload.len().min(MAX_BYTES)].to_vec();
     }
-    if let Some(publisher) = Publisher::split(message.properties()).0.filter(|it| !it.client_id.is_empty()) {
+    if let Some(publisher) = message.publisher() {
         (row.client_id, row.username) = (Some(publisher.client_id.to_owned()), publisher.username.map(str::to_owned));
     }
     row

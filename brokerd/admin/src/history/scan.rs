@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{HistoryError, HistoryMessage};
-use mqtt::publisher::Publisher;
-use mqtt::{Message, topic};
+use mqtt::{Publisher, Message, topic};
 use prost::Message as _;
 use proto::admin::{QueryHistoryScan, QueryHistoryScanned, QueryRecorded};
 use tokio::time::{Instant, timeout};
@@ -100,7 +99,7 @@ fn is_selected(scan: &QueryHistoryScan, message: &Message) -> bool {
 
 /// Without a client id, the property has internal data, such as a login.
 fn publisher(message: &Message) -> Option<Publisher<'_>> {
-    Publisher::split(message.properties()).0.filter(|it| !it.client_id.is_empty())
+    message.publisher()
 }
 
 fn to_row(seq: u64, at: u64, message: &Message) -> QueryRecorded {

@@ -2,7 +2,6 @@
 
 use brokerd_config::TenantRoots;
 use mqtt::Message;
-use mqtt::publisher::tenant_of;
 
 use super::Retained;
 use super::inner::Inner;
@@ -32,7 +31,7 @@ impl TenantHoldings {
 
 /// The message of an operator, a bridge or an earlier version names no tenant. Its mountpoint may.
 fn owner<'a>(roots: &'a TenantRoots, message: &'a Message) -> Option<&'a str> {
-    match tenant_of(message) {
+    match message.tenant() {
         "" if roots.is_empty() => None,
         "" => roots.tenant_of(message.topic()),
         tenant => Some(tenant),
@@ -42,7 +41,7 @@ fn owner<'a>(roots: &'a TenantRoots, message: &'a Message) -> Option<&'a str> {
 impl Inner {
     /// Whether the tenant that publishes a message stays within its share of the limits.
     pub(super) fn is_within_share(&self, message: &Message) -> bool {
-        let tenant = tenant_of(message);
+        let tenant = message.tenant();
         if tenant.is_empty() || !self.of_tenants.roots.has_neighbours() {
             return true;
         }

@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mqtt::{Metadata, PacketId, Time};
 use mqtt::bridge_topic::BridgeTopic;
-use mqtt::publisher::{tenant_of, with_owner};
-use mqtt::{PacketId, Time};
 
 use super::local::LOCAL_TERMS;
 use super::{Random, message, number_of};
@@ -66,7 +65,7 @@ impl Site {
 
     fn publish(&mut self, tenant: &'static str) {
         self.last_seq += 1;
-        let message = with_owner(&message(&format!("out/{tenant}"), self.last_seq, false), None, tenant);
+        let message = message(&format!("out/{tenant}"), self.last_seq, false).with_metadata(Metadata::of(None, tenant));
         self.queue.insert(self.last_seq, (Envelope { id: self.last_seq.into(), at: 0, message }, false));
         self.published.entry(tenant).or_default().push(self.last_seq);
     }
@@ -112,7 +111,7 @@ impl Site {
         match self.jobs.remove(place) {
             Some(Job::Send(batch)) => {
                 for Outgoing { number, envelope, .. } in batch {
-                    let tenant = tenant_of(&envelope.message);
+                    let tenant = envelope.message.tenant();
                     if self.limited.contains(&tenant) {
                         self.machine.answered(&[number], Err(Failure::later("429")));
                         continue;

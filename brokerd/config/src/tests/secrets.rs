@@ -52,7 +52,7 @@ fn unusable_secret_file_is_explained() {
     let directory = format!("cluster.secret_file={}", dir.path().display());
     assert!(load_err(&with_set_flags(&[&directory])).contains("is not a regular file"));
     let (_dir, assignment) = secret_file(&[0xff; 32], 0o600);
-    assert!(load_err(&with_set_flags(&[&assignment])).contains("is not UTF-8 text: byte 0xFF in line 1"));
+    assert!(load_err(&with_set_flags(&[&assignment])).contains("is not UTF-8 text in line 1"));
     let (_dir, assignment) = secret_file(&[b'x'; 70_000], 0o600);
     assert!(load_err(&with_set_flags(&[&assignment])).contains("larger than 64 KiB"));
 }

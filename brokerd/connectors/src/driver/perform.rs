@@ -188,14 +188,14 @@ async fn connect(bridge: Arc<Bridge>, address: usize, greets: bool, limits: Limi
 async fn search_queue(workers: Workers, session: String, search: Search) -> Completion {
     let keeps_order = search.keeps_order();
     let rank = Arc::new(move |in_flight, delivery: &Delivery| {
-        search.rank(in_flight, Receipt::of(&delivery.subscription_ids)?.id, &delivery.message)
+        search.rank(in_flight, delivery.tags.receipt()?.id, &delivery.message)
     });
     let found = workers.look_ahead(&session, rank).await;
     Completion::LookedAhead(found.as_ref().and_then(envelope_of).map(|envelope| (envelope, keeps_order)))
 }
 
 fn envelope_of(delivery: &Delivery) -> Option<Envelope> {
-    let Receipt { id, at, .. } = Receipt::of(&delivery.subscription_ids)?;
+    let Receipt { id, at, .. } = delivery.tags.receipt()?;
     let mut message = Message::clone(&delivery.message);
     message.retain = delivery.retain;
     Some(Envelope { id, at, message })

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bridge::{Envelope, Failure, Kind, Outgoing, uuid};
-use mqtt::Message;
+use mqtt::{Message, Publisher};
 use mqtt::codec::{Property, properties};
-use mqtt::publisher::Publisher;
 use rules::{Publication, Request, Shape};
 use serde::{Serialize, Serializer};
 
@@ -65,7 +64,7 @@ impl Serialize for Base64<'_> {
 
 /// The client that published a message. A rule may mark its own messages in the same way, but is no client.
 pub(super) fn client_of(message: &Message) -> Option<Publisher<'_>> {
-    Publisher::split(message.properties()).0.filter(|it| it.client_id != rules::TOPIC_PREFIX)
+    message.publisher().filter(|it| it.client_id != rules::TOPIC_PREFIX)
 }
 
 impl Record {
@@ -87,7 +86,7 @@ impl Record {
             return out.extend_from_slice(body);
         }
         let Envelope { id, at, message } = &*self.envelope;
-        let (publisher, others) = (client_of(message), Publisher::split(message.properties()).1);
+        let (publisher, others) = (client_of(message), message.properties());
         let user = |property| if let Property::User(name, value) = property { Some((name, value)) } else { None };
         let payload = text(message.payload())
             .map(Cow::from)
@@ -189,7 +188,7 @@ mod tests {
     #[test]
     fn publisher_has_its_own_fields() {
         let publisher = Publisher { client_id: "pump", username: Some("ann") };
-        let read = json(Message::new("a", &[], b"1").with_publisher(Some(publisher)));
+        let read = json(Message::new("a", &[], b"1").with_metadata(mqtt::Metadata::of(Some(publisher), "")));
         let wanted = json!({
             "id": "00000000-0000-0000-0000-000000000001", "at": 2, "topic": "a", "payload": "1", "qos": 0,
             "retain": false, "clientid": "pump", "username": "ann",

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bridge::{Failure, Kind};
 use brokerd_config::{Bridge, BridgeAddress};
-use mqtt::publisher::tenant_of;
 use rules::Format;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -130,7 +129,7 @@ async fn send_in_order(
         }
         let mut numbers = vec![record.number];
         if let Err(failure) = &result {
-            let tenant = tenant_of(&record.envelope.message).to_owned();
+            let tenant = record.envelope.message.tenant().to_owned();
             postponed += usize::from(tenant.is_empty());
             let goes_on =
                 matches!(failure.kind, Kind::Later(_)) && lane.has_response() && postponed <= MAX_POSTPONED_PUBLISHERS;
@@ -143,7 +142,7 @@ async fn send_in_order(
                 };
                 let must_wait = match &*tenant {
                     "" => waiting.iter().any(follows),
-                    tenant => tenant == tenant_of(&later.envelope.message),
+                    tenant => tenant == later.envelope.message.tenant(),
                 };
                 if goes_on && !must_wait {
                     records.push_back(later);

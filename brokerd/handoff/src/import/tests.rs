@@ -7,7 +7,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use mqtt::{Message, MessageId, PacketId, Qos, Version};
+use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
+use store::legacy::Form;
 use store::{
     Body, Claim, DiskReplicas, DiskSettings, Entry, Op, ReplicaStore, Replicas, SessionHead, SessionRecord, Settings,
     Sid, Store, StoreError, Stored,
@@ -52,7 +53,7 @@ fn enqueue(sid: Sid, seq: u64) -> Vec<Op> {
     let entry = Entry {
         qos: Qos::ExactlyOnce,
         retain: false,
-        subscription_ids: Box::default(),
+        tags: Tags::default(),
         shared: None,
         expires_at: None,
         body,
@@ -74,7 +75,8 @@ fn record(client_id: &str) -> SessionRecord {
         next_seq: 51,
         first_serial: 1,
         serials: 0,
-    }
+details: store::SessionDetails::default(),
+}
 }
 
 type Sessions = Vec<(SessionHead, Vec<Stored>)>;
@@ -111,7 +113,7 @@ async fn failed_node() -> (TempDir, Sessions) {
     }
     let directory = tempfile::tempdir().unwrap();
     let held = replica(directory.path(), ENOUGH_SPACE);
-    outgoing.start();
+    outgoing.start(Form::Typed);
     while held.commits().is_none() {
         held.take(&outgoing.next().await, 0).unwrap();
     }

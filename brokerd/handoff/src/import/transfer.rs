@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqtt::Qos;
+use mqtt::{Tags, Qos};
 use store::{
     Batch, Body, Claim, Commit, Entry, MovedMessages, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
 };
@@ -122,7 +122,7 @@ impl<'a> Transfer<'a> {
                 let entry = Entry {
                     qos: Qos::AtLeastOnce,
                     retain: false,
-                    subscription_ids: Box::default(),
+                    tags: Tags::default(),
                     shared: None,
                     expires_at: None,
                     body: Body::Shared(id, 0),

@@ -15,8 +15,8 @@ pub struct Connection {
     pub version: Version,
     /// Whether the CONNECT says that it comes from a bridge.
     pub is_bridge: bool,
-    /// Whether messages keep their [`crate::publisher::Publisher`].
-    pub(super) gets_publishers: bool,
+    /// Whether messages begin with the [`crate::bridge_header`].
+    pub(super) gets_bridge_header: bool,
     /// The effective keep alive in seconds; 0 turns it off.
     pub keep_alive: u16,
     /// The time of the last packet from the client.
@@ -50,7 +50,7 @@ impl Connection {
         Self {
             version: negotiated.version,
             is_bridge: negotiated.is_bridge,
-            gets_publishers: false,
+            gets_bridge_header: false,
             keep_alive: negotiated.keep_alive,
             heard_at: now,
             window: negotiated.window,

@@ -148,9 +148,8 @@ mod tests {
             let mut message = Message::new("t", &[], b"x");
             message.id = MessageId { origin, worker: 0, sequence };
             let message = Arc::new(message);
-            let ids = Box::default();
             let delivery =
-                Delivery { message, qos: Qos::AtLeastOnce, retain: false, subscription_ids: ids, shared: None };
+                Delivery { message, qos: Qos::AtLeastOnce, retain: false, tags: crate::Tags::default(), shared: None };
             outbound.queue.push(
                 Entry::new(seq, delivery),
                 Queue::rank("t", &Priorities::default()),
@@ -183,8 +182,8 @@ mod tests {
         let mut outbound = Outbound::restore(1, [waiting]);
         let mut message = Message::new("t", &[], b"x");
         message.expires_at = Some(now); // as read with a clock that was set forward by an hour
-        let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
-        outbound.load(1, Delivery { message, qos, retain: false, subscription_ids, shared: None });
+        let (message, qos, tags) = (Arc::new(message), Qos::AtLeastOnce, crate::Tags::default());
+        outbound.load(1, Delivery { message, qos, retain: false, tags, shared: None });
         let body = outbound.queue.find(1).and_then(|place| place.body.clone());
         assert_eq!(body.map(|body| body.message.expires_at), Some(Some(end)));
     }

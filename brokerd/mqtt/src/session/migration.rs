@@ -133,14 +133,14 @@ mod tests {
             capabilities: crate::session::Capabilities::default(),
             auth_timeout: 0,
             forward_control_characters: false,
-            gets_publishers: false,
+            gets_bridge_header: false,
         }
     }
 
     fn deliver(session: &mut Session, topic: &str, payload: u8) {
         let message = Arc::new(Message::new(topic, &[], &[payload]));
-        let (qos, subscription_ids) = (Qos::AtLeastOnce, Box::default());
-        let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
+        let (qos, tags) = (Qos::AtLeastOnce, crate::Tags::default());
+        let delivery = Delivery { message, qos, retain: false, tags, shared: None };
         session.deliver(&delivery, &limits(), Time(0), &mut Outputs::default());
     }
 

@@ -7,6 +7,7 @@ mod capabilities;
 mod connection;
 mod drops;
 mod edits;
+mod end_cause;
 mod entry;
 mod filter_batch;
 mod history;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 
 use crate::{Message, PacketId, ReasonCode, Time, Version, codec};
 
+pub use end_cause::EndCause;
 pub use authentication::{Authentication, Verdict};
 pub use capabilities::Capabilities;
 pub use connection::Connection;
@@ -83,8 +85,8 @@ pub struct SessionLimits {
     /// Whether all clients receive topics and properties with control characters. Otherwise only clients with such a
     /// character in a filter receive them.
     pub forward_control_characters: bool,
-    /// Whether messages keep their [`crate::publisher::Publisher`]. Only for the bridges of this broker.
-    pub gets_publishers: bool,
+    /// Whether messages begin with the [`crate::bridge_header`]. Only for the bridges of this broker.
+    pub gets_bridge_header: bool,
 }
 
 impl Default for SessionLimits {
@@ -106,7 +108,7 @@ impl Default for SessionLimits {
             capabilities: Capabilities::default(),
             auth_timeout: 10_000,
             forward_control_characters: false,
-            gets_publishers: false,
+            gets_bridge_header: false,
         }
     }
 }
@@ -160,7 +162,7 @@ impl Session {
         self.version = negotiated.version;
         self.expiry = negotiated.session_expiry;
         self.will = negotiated.will.take().map(Box::new);
-        self.connection.insert(Box::new(Connection::new(negotiated, now))).gets_publishers = limits.gets_publishers;
+        self.connection.insert(Box::new(Connection::new(negotiated, now))).gets_bridge_header = limits.gets_bridge_header;
         self.subscriptions.pending_subacks = 0;
         self.allow_control_characters(limits.forward_control_characters);
         self.inbound.attach();

@@ -3,6 +3,7 @@
 
 use std::num::NonZeroU32;
 
+use crate::{Tags, Message, MessageId, PacketId, Qos, ReasonCode, Time};
 use super::connection::Connection;
 use super::entry::Entry;
 use super::journal::Change;
@@ -16,7 +17,6 @@ use crate::codec::{Recipient, Violation};
 use crate::message::SharedMessage;
 use crate::packet::AckKind;
 use crate::session::Priorities;
-use crate::{Message, MessageId, PacketId, Qos, ReasonCode, Time};
 
 /// A message for this client, with its delivery options.
 #[derive(Clone, Debug)]
@@ -27,8 +27,8 @@ pub struct Delivery {
     pub qos: Qos,
     /// The RETAIN flag of the PUBLISH to this client.
     pub retain: bool,
-    /// The identifiers of all matching subscriptions.
-    pub subscription_ids: Box<[u32]>,
+    /// The Subscription Identifiers, or the receipt of a bridge.
+    pub tags: Tags,
     /// The serial of the shared subscription, if the client receives this copy as a member of a group.
     pub shared: Option<NonZeroU32>,
 }

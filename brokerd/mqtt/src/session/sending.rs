@@ -1,12 +1,11 @@
 //! Writes PUBLISH and acknowledgements for one client.
 
+use crate::{bridge_header, PacketId, Qos, ReasonCode, Time, Version};
 use super::aliases::{Aliases, TopicForm};
 use super::connection::Connection;
 use super::{Delivery, DropReason, LargePayload, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
 use crate::packet::AckKind;
-use crate::publisher::Publisher;
-use crate::{PacketId, Qos, ReasonCode, Time, Version};
 
 /// From this size on, payloads are not copied for each client. A payload of 1 MB for a thousand clients would take 1
 /// GB.
@@ -28,11 +27,12 @@ pub(super) fn send(
     now: Time,
     out: &mut Outputs,
 ) -> bool {
-    let message = &delivery.message;
-    if message.needs_filtering() {
-        return send_filtered(delivery, packet_id, dup, connection, now, out);
+    match delivery.message.plain_properties() {
+        Some(properties) if !connection.gets_bridge_header => {
+            send_with_properties(properties, delivery, packet_id, dup, connection, now, out)
+        }
+        _ => send_filtered(delivery, packet_id, dup, connection, now, out),
     }
-    send_with_properties(message.properties(), delivery, packet_id, dup, connection, now, out)
 }
 
 // Inlined, so that the usual delivery has no additional call.
@@ -56,7 +56,7 @@ fn send_with_properties(
         retain: delivery.retain,
         packet_id,
         expiry: message.seconds_left(now),
-        subscription_ids: &delivery.subscription_ids,
+        subscription_ids: delivery.tags.subscription_ids(),
         topic_alias: None,
     };
     let is_large = publish.payload.len() >= LARGE_PAYLOAD_SIZE;
@@ -77,8 +77,8 @@ fn send_with_properties(
     true
 }
 
-/// Sends a message without the publisher property and the properties with control characters, unless the client accepts
-/// them. Drops the message if its topic has a control character.
+/// Adds the header for a bridge. Leaves out the properties with control characters, unless the client accepts them, and
+/// drops the message if its topic has one.
 #[cold]
 #[inline(never)]
 fn send_filtered(
@@ -89,8 +89,8 @@ fn send_filtered(
     now: Time,
     out: &mut Outputs,
 ) -> bool {
-    let all = delivery.message.properties();
-    let properties = if connection.gets_publishers { all } else { Publisher::split(all).1 };
+    let with_header = connection.gets_bridge_header.then(|| bridge_header::prepend(delivery));
+    let properties = with_header.as_deref().unwrap_or_else(|| delivery.message.properties());
     if connection.accepts_control_characters || !delivery.message.has_control_character() {
         return send_with_properties(properties, delivery, packet_id, dup, connection, now, out);
     }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use mqtt::Qos;
+use mqtt::{Metadata, Qos};
 
 use super::*;
 
@@ -30,7 +30,7 @@ impl ClientScope for Scope {
 /// The message `t/a` from `sensor`. `pump` is the client in `clientid`.
 fn run(sql: &str, actions: Value, details: Details<'_>) -> Report {
     let message =
-        Message::new("t/a", &[], b"x").with_publisher(Some(Publisher { client_id: "sensor", username: None }));
+        Message::new("t/a", &[], b"x").with_metadata(Metadata::of(Some(Publisher { client_id: "sensor", username: None }), ""));
     rule(sql, actions).test_with(Input::Message(&publication(&message, "pump")), details, Limits::default())
 }
 

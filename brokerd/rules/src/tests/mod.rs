@@ -14,8 +14,7 @@ mod templates;
 
 use std::sync::Arc;
 
-use mqtt::Message;
-use mqtt::publisher::Publisher;
+use mqtt::{Message, Publisher};
 use serde_json::{Value, json};
 
 use crate::*;

@@ -6,12 +6,10 @@ use std::sync::Arc;
 use mqtt::{PacketId, topic};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::legacy::Form;
 use super::{Contents, Head};
 use crate::backend::{Delayed, Retained};
-use crate::format::{
-    DecodeError, Reader, decode_entry, decode_session, encode_entry, encode_id, encode_session, put_bytes, put_varint,
-};
-use crate::format::{decode_delayed, decode_retained, encode_delayed, encode_retained};
+use crate::format::{DecodeError, Reader, decode_entry, decode_session, encode_entry, encode_id, encode_session, put_bytes, put_varint, decode_delayed, decode_retained, encode_delayed, encode_retained};
 use crate::op::{Body, Entry};
 use crate::record::SessionRecord;
 
@@ -114,11 +112,11 @@ impl Frame {
             }
             Self::Retained(Retained { topic, stamp, message, expires_at }) => {
                 put_bytes(out, topic.as_bytes());
-                encode_retained(*stamp, message.as_deref(), *expires_at, out);
+                encode_retained(*stamp, message.as_deref(), *expires_at, Form::Typed, out);
             }
             Self::Delayed(delayed) => {
                 out.extend_from_slice(&encode_id(delayed.id));
-                encode_delayed(delayed, out);
+                encode_delayed(delayed, Form::Typed, out);
             }
             Self::Identity { key, row } => {
                 put_bytes(out, key.as_bytes());

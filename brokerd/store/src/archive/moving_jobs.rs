@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use mqtt::Version;
+use mqtt::{Tags, Version};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
 
@@ -39,7 +39,7 @@ pub fn export_jobs(wanted: &PartRequest, rows: Vec<Unsettled>) -> Vec<u8> {
         groups.entry(group).or_default().push(Entry {
             qos: message.qos,
             retain: false,
-            subscription_ids: Box::default(),
+            tags: Tags::default(),
             shared: Some(SERIAL),
             expires_at,
             body: Body::Inline(message),
@@ -77,7 +77,8 @@ fn ended_member(group: &str, jobs: u64) -> SessionRecord {
         next_seq: jobs + 1,
         first_serial: 0,
         serials: 1,
-    };
+details: crate::SessionDetails::default(),
+};
     let mut record = record.into_placeholder(0, platform::random());
     let options = SubscriptionOptions { qos: mqtt::Qos::ExactlyOnce, ..SubscriptionOptions::default() };
     record.subscriptions.push(Granted {

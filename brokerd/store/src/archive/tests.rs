@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
 use mqtt::session::Granted;
-use mqtt::{Message, MessageId, PacketId, Qos, Version};
 
 use super::*;
 use crate::{Batch, Body, Claim, Delayed, Entry, Op, Retained, SessionRecord, Settings, Sid, Stamp, Store, Stored};
@@ -23,7 +23,7 @@ fn message(topic: &str, sequence: u64, size: usize) -> Arc<Message> {
 
 fn entry(body: Body) -> Entry {
     let qos = Qos::ExactlyOnce;
-    Entry { qos, retain: false, subscription_ids: Box::new([7]), shared: None, expires_at: Some(1 << 50), body }
+    Entry { qos, retain: false, tags: Tags::from_iter([7]), shared: None, expires_at: Some(1 << 50), body }
 }
 
 fn record(client: &str) -> Box<SessionRecord> {
@@ -46,7 +46,8 @@ fn record(client: &str) -> Box<SessionRecord> {
         next_seq: 9,
         first_serial: 0,
         serials: 1,
-    })
+details: crate::SessionDetails::default(),
+})
 }
 
 async fn commit_ops(store: &Store, ops: Vec<Op>) {

@@ -18,7 +18,7 @@ use std::num::NonZeroU16;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mqtt::{Message, MessageId, PacketId, Qos, Version};
+use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
 
 use crate::backend::{Backend, Claim, Stored, Survives, Waiting};
 use crate::op::{Body, Entry, Op, Outcome};
@@ -141,7 +141,7 @@ fn entry(body: Body) -> Entry {
     Entry {
         qos: Qos::AtLeastOnce,
         retain: false,
-        subscription_ids: Box::new([3, 500_000]),
+        tags: Tags::from_iter([3, 500_000]),
         shared: None,
         expires_at: None,
         body,
@@ -173,7 +173,8 @@ fn record(client_id: &str) -> SessionRecord {
         next_seq: 1,
         first_serial: 11,
         serials: 2,
-    }
+details: crate::SessionDetails::default(),
+}
 }
 
 /// Closes and reopens the store. Returns `None` if it does not survive that.

@@ -6,6 +6,7 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId};
 use platform::hash::{HashMap, HashSet};
 
+use crate::legacy::Form;
 use super::admission::Admission;
 use super::engine::Engine;
 use super::index::MemIndex;
@@ -133,7 +134,7 @@ impl<E: Engine> Commit<'_, E> {
             Op::PutRetained { topic, stamp, message, expires_at } => {
                 if self.is_newest_retained(topic, *stamp) {
                     self.put(Table::Retained, topic.as_bytes(), |out| {
-                        format::encode_retained(*stamp, message.as_deref(), *expires_at, out)
+                        format::encode_retained(*stamp, message.as_deref(), *expires_at, Form::Typed, out)
                     });
                     self.retained.insert(topic.clone(), Some(*stamp));
                 }
@@ -145,11 +146,11 @@ impl<E: Engine> Commit<'_, E> {
                 }
             }
             Op::PutDelayed(delayed) => {
-                self.put(Table::Delayed, &format::encode_id(delayed.id), |out| format::encode_delayed(delayed, out));
+                self.put(Table::Delayed, &format::encode_id(delayed.id), |out| format::encode_delayed(delayed, Form::Typed, out));
             }
             Op::DropDelayed(id) => self.engine.remove(&mut self.batch, Table::Delayed, &format::encode_id(*id)),
             Op::PutNote(note) => {
-                self.put(Table::Sessions, &format::encode_note_key(note.key()), |out| format::encode_note(note, out));
+                self.put(Table::Sessions, &format::encode_note_key(note.key()), |out| format::encode_note(note, Form::Typed, out));
             }
             Op::DropNote(key) => self.engine.remove(&mut self.batch, Table::Sessions, &format::encode_note_key(*key)),
         }

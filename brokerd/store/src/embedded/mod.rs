@@ -11,7 +11,7 @@ mod engine;
 mod expire;
 mod index;
 mod insert;
-mod keys;
+pub(crate) mod keys;
 mod maintain;
 mod memory;
 pub(crate) mod read;

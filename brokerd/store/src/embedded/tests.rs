@@ -5,7 +5,7 @@ use super::*;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
 use crate::record::{SessionRecord, Sid};
-use mqtt::{Message, Qos};
+use mqtt::{Tags, Message, Qos};
 
 fn memory() -> Embedded<Memory> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
@@ -20,7 +20,7 @@ fn claim(store: &Embedded<Memory>) -> Sid {
 fn enqueue(sid: Sid, seq: u64) -> Op {
     let body = Body::Inline(Arc::new(Message::new("a", &[], b"x")));
     let qos = Qos::AtLeastOnce;
-    let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
+    let entry = Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 
@@ -89,7 +89,8 @@ fn saving_a_session_raises_its_epoch() {
         next_seq: 2,
         first_serial: 0,
         serials: 0,
-    };
+details: crate::SessionDetails::default(),
+};
     let save = |epoch| Op::SaveSession { sid, epoch, record: Box::new(record.clone()) };
     store.apply_all(&[&[enqueue(sid, 1), save(7)]], true).unwrap();
     let row = store.engine.get(Table::Sessions, &keys::tagged_key(keys::OWNER, sid)).unwrap().unwrap();

@@ -2,17 +2,18 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Reader, decode_delayed, encode_delayed, encode_id, put_bytes, put_version};
+use super::{VERSION, Reader, decode_delayed, encode_delayed, encode_id, put_bytes, put_version};
+use crate::legacy::Form;
 use crate::Delayed;
 
 #[must_use]
-pub fn encode_delayed_file(rows: &[Delayed]) -> Vec<u8> {
+pub fn encode_delayed_file(rows: &[Delayed], form: Form) -> Vec<u8> {
     let mut bytes = Vec::new();
-    put_version(&mut bytes, None);
+    put_version(&mut bytes, VERSION, None);
     let mut value = Vec::new();
     for row in rows {
         value.clear();
-        encode_delayed(row, &mut value);
+        encode_delayed(row, form, &mut value);
         put_bytes(&mut bytes, &encode_id(row.id));
         put_bytes(&mut bytes, &value);
     }
@@ -48,7 +49,7 @@ mod tests {
         let id = mqtt::MessageId { origin: 1, worker: 2, sequence: 3 };
         let message = mqtt::Message::new("t", &[], b"x").into();
         let row = Delayed { id, due: 4, message, expires_at: None, client_id: "c".into(), principal: None, ip: None };
-        let bytes = encode_delayed_file(std::slice::from_ref(&row));
+        let bytes = encode_delayed_file(std::slice::from_ref(&row), Form::Legacy);
         assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), VERSION_1);
         assert_eq!(decode_delayed_file(&bytes), Some(vec![row]));
         for place in 0..bytes.len() {

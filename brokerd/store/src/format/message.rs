@@ -1,8 +1,10 @@
 use mqtt::{Message, MessageId, Qos};
 
-use super::{DecodeError, Reader, VERSION, put_bytes};
+use crate::legacy::Form;
+use super::{DecodeError, Reader, put_bytes};
 
-const RETAIN: u8 = 0b100;
+const RETAIN: u8 = 1 << 2;
+const METADATA: u8 = 1 << 3;
 
 /// Encodes a message id in 18 bytes that sort like the ids.
 pub(crate) fn encode_id(id: MessageId) -> [u8; 18] {
@@ -17,14 +19,27 @@ pub(crate) fn decode_id(reader: &mut Reader<'_>) -> Result<MessageId, DecodeErro
     Ok(MessageId { origin: reader.u64()?, worker: u16::from_be_bytes(reader.array()?), sequence: reader.u64()? })
 }
 
-/// Appends a message: version, flags, id, topic, properties, and the payload to the end. The expiry is omitted, because
-/// the clock of this process means nothing to another process.
+/// Appends a message: version, flags, id, topic, properties, metadata, and the payload to the end. The expiry is omitted,
+/// because the clock of this process means nothing to another process.
 pub fn encode_message(message: &Message, out: &mut Vec<u8>) {
-    out.push(VERSION);
-    out.push(message.qos as u8 | if message.retain { RETAIN } else { 0 });
+    write(message, Form::Typed, message.properties(), message.encoded_metadata(), out);
+}
+
+/// Like [`encode_message`], for a reader that may not know the current form.
+pub fn encode_message_as(message: &Message, form: Form, out: &mut Vec<u8>) {
+    let (properties, metadata) = form.split_message(message);
+    write(message, form, &properties, metadata, out);
+}
+
+fn write(message: &Message, form: Form, properties: &[u8], metadata: &[u8], out: &mut Vec<u8>) {
+    out.push(form.version());
+    out.push(message.qos as u8 | if message.retain { RETAIN } else { 0 } | if metadata.is_empty() { 0 } else { METADATA });
     out.extend_from_slice(&encode_id(message.id));
     put_bytes(out, message.topic_bytes());
-    put_bytes(out, message.properties());
+    put_bytes(out, properties);
+    if !metadata.is_empty() {
+        put_bytes(out, metadata);
+    }
     out.extend_from_slice(message.payload());
 }
 
@@ -33,15 +48,16 @@ pub fn encode_message(message: &Message, out: &mut Vec<u8>) {
 /// # Errors
 /// The bytes are not a valid message.
 pub fn decode_message(bytes: &[u8]) -> Result<Message, DecodeError> {
-    let mut reader = Reader::after_version(bytes)?;
+    let (mut reader, form) = Reader::after_form(bytes)?;
     let flags = reader.u8()?;
     let id = decode_id(&mut reader)?;
     let topic = reader.str()?;
     let properties = reader.bytes()?;
-    if topic.len() > usize::from(u16::MAX) || flags & !0b111 != 0 {
+    let metadata = if flags & METADATA == 0 { &[] } else { reader.bytes()? };
+    if topic.len() > usize::from(u16::MAX) || flags & !0b1111 != 0 {
         return Err(DecodeError::Malformed);
     }
-    let mut message = Message::new(topic, properties, reader.rest());
+    let mut message = form.join_message(topic, metadata, properties, reader.rest()).ok_or(DecodeError::Malformed)?;
     message.id = id;
     message.qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
     message.retain = flags & RETAIN != 0;

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use mqtt::MessageId;
 
+use crate::legacy::Form;
 use super::message::{decode_id, decode_message};
-use super::{DecodeError, Reader, VERSION, encode_id, encode_message, put_bytes};
+use super::{DecodeError, Reader, VERSION, encode_id, encode_message_as, put_bytes};
 use crate::note::{Groups, Label, Missed, Note, NoteKey, Receiver, Unsettled};
 
 /// The first byte of all keys of notes.
@@ -25,7 +26,7 @@ pub(crate) fn encode_note_key(key: NoteKey) -> Vec<u8> {
     }
 }
 
-pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
+pub(crate) fn encode_note(note: &Note, form: Form, out: &mut Vec<u8>) {
     out.push(VERSION);
     let mut put = |numbers: &[u64]| numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
     match note {
@@ -35,7 +36,7 @@ pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
         Note::Outbox(Unsettled { message, expires_at, retained_at, publisher, group }) => {
             put(&[expires_at.unwrap_or(0), *retained_at, *publisher]);
             put_bytes(out, group.as_deref().unwrap_or_default().as_bytes());
-            encode_message(message, out);
+            encode_message_as(message, form, out);
         }
         Note::Missed(Missed { message, expires_at, publisher, is_only_for_groups, groups, node }) => {
             let (Groups::Only(names) | Groups::AllBut(names)) = groups;
@@ -43,7 +44,7 @@ pub(crate) fn encode_note(note: &Note, out: &mut Vec<u8>) {
             out.extend([u8::from(*is_only_for_groups), u8::from(matches!(groups, Groups::AllBut(_)))]);
             names.iter().for_each(|name| put_bytes(out, name.as_bytes()));
             put_bytes(out, node.as_deref().unwrap_or_default().as_bytes());
-            encode_message(message, out);
+            encode_message_as(message, form, out);
         }
     }
 }
@@ -93,7 +94,7 @@ mod tests {
             let is_only_for_groups = node.is_some();
             let note = Note::Missed(Missed { message, expires_at, publisher: 7, is_only_for_groups, groups, node });
             let (key, mut value) = (encode_note_key(note.key()), Vec::new());
-            encode_note(&note, &mut value);
+            encode_note(&note, Form::Typed, &mut value);
             assert_eq!(decode_note(&key, &value), Ok(note));
             assert!((0..value.len()).all(|length| decode_note(&key, &value[..length]).is_err()));
         }

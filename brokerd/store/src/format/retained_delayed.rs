@@ -2,7 +2,8 @@ use std::sync::Arc;
 
 use mqtt::Message;
 
-use super::message::{decode_id, decode_message, encode_message};
+use crate::legacy::Form;
+use super::message::{decode_id, decode_message, encode_message_as};
 use super::{DecodeError, Reader, VERSION, put_bytes, put_varint, put_version};
 use crate::backend::{Delayed, Retained};
 use crate::record::{Stamp, UnixMillis};
@@ -14,7 +15,7 @@ pub(crate) fn encode_retained(
     stamp: Stamp,
     message: Option<&Message>,
     expires_at: Option<UnixMillis>,
-    out: &mut Vec<u8>,
+    form: Form, out: &mut Vec<u8>,
 ) {
     out.push(VERSION);
     out.extend_from_slice(&stamp.to_be_bytes());
@@ -23,7 +24,7 @@ pub(crate) fn encode_retained(
         put_varint(out, at);
     }
     if let Some(message) = message {
-        encode_message(message, out);
+        encode_message_as(message, form, out);
     }
 }
 
@@ -42,8 +43,8 @@ pub(crate) fn decode_retained(topic: &[u8], bytes: &[u8]) -> Result<Retained, De
     Ok(Retained { topic, stamp, message, expires_at })
 }
 
-pub(crate) fn encode_delayed(delayed: &Delayed, out: &mut Vec<u8>) {
-    put_version(out, delayed.ip);
+pub(crate) fn encode_delayed(delayed: &Delayed, form: Form, out: &mut Vec<u8>) {
+    put_version(out, VERSION, delayed.ip);
     out.extend_from_slice(&delayed.due.to_be_bytes());
     put_varint(out, delayed.expires_at.unwrap_or(0));
     put_bytes(out, delayed.client_id.as_bytes());
@@ -51,12 +52,13 @@ pub(crate) fn encode_delayed(delayed: &Delayed, out: &mut Vec<u8>) {
     if let Some(principal) = &delayed.principal {
         put_bytes(out, principal.as_bytes());
     }
-    encode_message(&delayed.message, out);
+    encode_message_as(&delayed.message, form, out);
 }
 
 pub(crate) fn decode_delayed(key: &[u8], bytes: &[u8]) -> Result<Delayed, DecodeError> {
     let id = decode_id(&mut Reader::new(key))?;
-    let (mut reader, ip) = Reader::after_version_and_address(bytes)?;
+    let mut reader = Reader::new(bytes);
+    let ((), ip) = reader.version_and_address(|version| (version == VERSION).then_some(()))?;
     let due = reader.u64()?;
     let expires_at = Some(reader.varint()?).filter(|at| *at != 0);
     let client_id = reader.str()?.into();

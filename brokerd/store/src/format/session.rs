@@ -2,25 +2,36 @@ use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Will};
 use mqtt::{Qos, RetainHandling, Version};
 
-use super::{DecodeError, Reader, decode_message, encode_message, put_bytes, put_varint, put_version};
+use crate::SessionDetails;
+use crate::legacy::Form;
+use super::{details, encode_message_as, DecodeError, Reader, decode_message, put_bytes, put_varint, put_version};
 use crate::record::SessionRecord;
 
 const DETACHED: u8 = 1;
 const PRINCIPAL: u8 = 1 << 1;
 const WILL: u8 = 1 << 2;
 const WILL_EXPIRES: u8 = 1 << 3;
+const DETAILS: u8 = 1 << 4;
 
 const NO_LOCAL: u8 = 1 << 2;
 const AS_PUBLISHED: u8 = 1 << 3;
 
 pub fn encode_session(record: &SessionRecord, out: &mut Vec<u8>) {
+    encode_session_as(record, Form::Typed, out);
+}
+
+/// Like [`encode_session`], for a reader that may not know the current form.
+pub fn encode_session_as(record: &SessionRecord, form: Form, out: &mut Vec<u8>) {
+    let record = &*form.session_to_write(record);
+    let has_details = record.details != SessionDetails::default();
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
-    put_version(out, record.ip);
+    put_version(out, form.version(), record.ip);
     out.push(
         flag(record.detached_at.is_some(), DETACHED)
             | flag(record.principal.is_some(), PRINCIPAL)
             | flag(record.will.is_some(), WILL)
-            | flag(record.will.as_ref().is_some_and(|will| will.expiry.is_some()), WILL_EXPIRES),
+            | flag(record.will.as_ref().is_some_and(|will| will.expiry.is_some()), WILL_EXPIRES)
+            | flag(has_details, DETAILS),
     );
     put_bytes(out, record.client_id.as_bytes());
     out.push(protocol_level(record.version));
@@ -36,12 +47,15 @@ pub fn encode_session(record: &SessionRecord, out: &mut Vec<u8>) {
     }
     put_varint(out, record.subscriptions.len() as u64);
     record.subscriptions.iter().for_each(|granted| put_subscription(granted, out));
+    if has_details {
+        details::write(&record.details, out);
+    }
     if let Some(will) = &record.will {
         put_varint(out, u64::from(will.delay));
         if let Some(expiry) = will.expiry {
             put_varint(out, u64::from(expiry));
         }
-        encode_message(&will.message, out);
+        encode_message_as(&will.message, form, out);
     }
 }
 
@@ -50,7 +64,8 @@ pub fn encode_session(record: &SessionRecord, out: &mut Vec<u8>) {
 /// # Errors
 /// The bytes are not a valid session.
 pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
-    let (mut reader, ip) = Reader::after_version_and_address(bytes)?;
+    let mut reader = Reader::new(bytes);
+    let (form, ip) = reader.version_and_address(Form::of_version)?;
     let flags = reader.u8()?;
     let has = |bit: u8| flags & bit != 0;
     let client_id = reader.str()?.into();
@@ -64,6 +79,7 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
     for _ in 0..reader.varint()? {
         subscriptions.push(read_subscription(&mut reader)?); // fails at the end of the record at the latest
     }
+    let details = if has(DETAILS) { details::read(&mut reader)? } else { SessionDetails::default() };
     let will = if has(WILL) {
         let delay = reader.varint_u32()?;
         let expiry = if has(WILL_EXPIRES) { Some(reader.varint_u32()?) } else { None };
@@ -72,7 +88,7 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
         reader.expect_end()?;
         None
     };
-    Ok(SessionRecord {
+    Ok(form.read_session(SessionRecord {
         client_id,
         version,
         expiry,
@@ -84,10 +100,11 @@ pub fn decode_session(bytes: &[u8]) -> Result<SessionRecord, DecodeError> {
         next_seq,
         first_serial,
         serials,
-    })
+        details,
+    }))
 }
 
-fn put_subscription(granted: &Granted, out: &mut Vec<u8>) {
+pub(super) fn put_subscription(granted: &Granted, out: &mut Vec<u8>) {
     put_bytes(out, granted.filter.as_bytes());
     let options = granted.options;
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
@@ -101,7 +118,7 @@ fn put_subscription(granted: &Granted, out: &mut Vec<u8>) {
     put_varint(out, u64::from(granted.serial));
 }
 
-fn read_subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
+pub(super) fn read_subscription(reader: &mut Reader<'_>) -> Result<Granted, DecodeError> {
     let filter = reader.str()?.into();
     let bits = reader.u8()?;
     let options = SubscriptionOptions {

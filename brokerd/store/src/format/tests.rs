@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, MessageId, Qos, RetainHandling, Version};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Will};
-use mqtt::{Message, MessageId, Qos, RetainHandling, Version};
 
 use super::*;
 use crate::{Body, Entry, SessionRecord};
@@ -22,7 +22,7 @@ fn entries() -> Vec<Entry> {
     let plain = Entry {
         qos: Qos::AtLeastOnce,
         retain: false,
-        subscription_ids: Box::default(),
+        tags: Tags::default(),
         shared: None,
         expires_at: None,
         body: Body::Inline(Arc::new(message())),
@@ -30,7 +30,7 @@ fn entries() -> Vec<Entry> {
     let full = Entry {
         qos: Qos::ExactlyOnce,
         retain: true,
-        subscription_ids: Box::new([1, 268_435_455]),
+        tags: Tags::from_iter([1, 268_435_455]),
         shared: NonZeroU32::new(u32::MAX),
         expires_at: Some(1_700_000_000_000),
         body: Body::Shared(message().id, 77),
@@ -57,7 +57,8 @@ fn session() -> SessionRecord {
         next_seq: 400,
         first_serial: 1,
         serials: 2,
-    }
+details: crate::SessionDetails::default(),
+}
 }
 
 #[test]

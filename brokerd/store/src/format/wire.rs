@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::{DecodeError, VERSION, VERSION_WITH_ADDRESS};
+use crate::legacy::Form;
+use super::{DecodeError, VERSION};
 
 /// Little-endian base 128: 1 byte up to 127, and 10 at most.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
@@ -18,9 +19,9 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-pub(crate) fn put_version(out: &mut Vec<u8>, ip: Option<IpAddr>) {
-    let Some(ip) = ip else { return out.push(VERSION) };
-    out.push(VERSION_WITH_ADDRESS);
+pub(crate) fn put_version(out: &mut Vec<u8>, version: u8, ip: Option<IpAddr>) {
+    let Some(ip) = ip else { return out.push(version) };
+    out.push(version + 1);
     let ip = match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
         IpAddr::V6(ip) => ip,
@@ -44,13 +45,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn after_version_and_address(bytes: &'a [u8]) -> Result<(Self, Option<IpAddr>), DecodeError> {
-        let Some((&VERSION_WITH_ADDRESS, rest)) = bytes.split_first() else {
-            return Ok((Self::after_version(bytes)?, None));
-        };
-        let mut reader = Self(rest);
-        let ip: [u8; 16] = reader.array()?;
-        Ok((reader, Some(Ipv6Addr::from(ip).to_canonical())))
+    pub(crate) fn after_form(bytes: &'a [u8]) -> Result<(Self, Form), DecodeError> {
+        let mut reader = Self(bytes);
+        let version = reader.u8()?;
+        Ok((reader, Form::of_version(version).ok_or(DecodeError::Version(version))?))
+    }
+
+    /// Reads what [`put_version`] has written. `parse` accepts the known versions.
+    pub(crate) fn version_and_address<T>(
+        &mut self,
+        parse: impl Fn(u8) -> Option<T>,
+    ) -> Result<(T, Option<IpAddr>), DecodeError> {
+        let version = self.u8()?;
+        if let Some(known) = parse(version) {
+            return Ok((known, None));
+        }
+        let known = parse(version.wrapping_sub(1)).ok_or(DecodeError::Version(version))?;
+        Ok((known, Some(Ipv6Addr::from(self.array::<16>()?).to_canonical())))
     }
 
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {

@@ -341,7 +341,7 @@ mod tests {
         Entry {
             qos: Qos::AtLeastOnce,
             retain: false,
-            subscription_ids: Box::default(),
+            tags: mqtt::Tags::default(),
             shared: None,
             expires_at: None,
             body,

@@ -6,6 +6,7 @@ use mqtt::message::SharedMessage;
 use platform::hash::{HashMap, HashSet};
 use redis::Cmd;
 
+use crate::legacy::Form;
 use super::rows;
 use crate::format;
 use crate::op::{Body, Entry, Op};
@@ -132,7 +133,7 @@ impl<'a> ScriptCall<'a> {
         command.arg(self.bodies.len());
         for (id, message) in &self.bodies {
             scratch.clear();
-            format::encode_message(message, &mut scratch);
+            format::encode_message_as(message, Form::OF_DATABASES, &mut scratch);
             command.arg(&format::encode_id(*id)[..]).arg(&scratch[..]);
         }
         for part in &self.parts {
@@ -176,7 +177,7 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
         Op::PutMessage(..) => {}
         Op::Enqueue { seq, entry, .. } => {
             scratch.extend_from_slice(&seq.to_be_bytes());
-            format::encode_entry(entry, scratch);
+            format::encode_entry_as(entry, Form::OF_DATABASES, scratch);
             put("E", scratch, rows::score(entry.expires_at).as_bytes());
         }
         Op::Sent { seq, packet_id, .. } => put("S", &seq.to_be_bytes(), &format::encode_in_flight(*packet_id, false)),
@@ -191,7 +192,7 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
         Op::Received { packet_id, .. } => put("I", &packet_id.get().to_be_bytes(), b""),
         Op::ReceivedReleased { packet_id, .. } => put("J", &packet_id.get().to_be_bytes(), b""),
         Op::SaveSession { record, .. } => {
-            format::encode_session(record, scratch);
+            format::encode_session_as(record, Form::OF_DATABASES, scratch);
             put("V", scratch, rows::score(record.ends_at()).as_bytes());
             if record.is_placeholder() {
                 put("N", record.client_id.as_bytes(), b"");
@@ -199,12 +200,12 @@ fn write_op(op: &Op, command: &mut Cmd, scratch: &mut Vec<u8>) {
         }
         Op::DropSession { .. } => put("D", b"", b""),
         Op::PutRetained { topic, stamp, message, expires_at } => {
-            format::encode_retained(*stamp, message.as_deref(), *expires_at, scratch);
+            format::encode_retained(*stamp, message.as_deref(), *expires_at, Form::OF_DATABASES, scratch);
             put("P", topic.as_bytes(), scratch);
         }
         Op::DropRetained { topic, stamp } => put("Q", topic.as_bytes(), &stamp.to_be_bytes()),
         Op::PutDelayed(delayed) => {
-            format::encode_delayed(delayed, scratch);
+            format::encode_delayed(delayed, Form::OF_DATABASES, scratch);
             put("Y", &format::encode_id(delayed.id), scratch);
         }
         Op::DropDelayed(id) => put("Z", &format::encode_id(*id), b""),
@@ -224,8 +225,8 @@ mod tests {
 
     fn enqueue(sid: u64) -> Op {
         let body = Body::Inline(Arc::new(Message::new("t", &[], b"x")));
-        let (qos, subscription_ids) = (Qos::ExactlyOnce, Box::default());
-        let entry = Entry { qos, retain: false, subscription_ids, shared: None, expires_at: None, body };
+        let (qos, tags) = (Qos::ExactlyOnce, mqtt::Tags::default());
+        let entry = Entry { qos, retain: false, tags, shared: None, expires_at: None, body };
         Op::Enqueue { sid: Sid(sid), epoch: 1, seq: 1, entry }
     }
 

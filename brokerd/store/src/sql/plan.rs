@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqtt::MessageId;
 use platform::hash::HashMap;
 
+use crate::legacy::Form;
 use super::statement::signed;
 use crate::format;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
@@ -120,7 +121,7 @@ impl WritePlan {
     fn add_op(&mut self, op: &Op) {
         match op {
             Op::PutMessage(id, message) => {
-                let encode = || encoded(|out| format::encode_message(message, out));
+                let encode = || encoded(|out| format::encode_message_as(message, Form::OF_DATABASES, out));
                 self.messages.entry(format::encode_id(*id)).or_insert_with(encode);
             }
             Op::Enqueue { sid, seq, entry, .. } => {
@@ -149,7 +150,7 @@ impl WritePlan {
             Op::PutRetained { topic, stamp, message, expires_at } => {
                 let put = &mut self.retained.entry(topic_key(topic)).or_default().put;
                 if put.as_ref().is_none_or(|known| known.stamp <= *stamp) {
-                    let body = encoded(|out| format::encode_retained(*stamp, message.as_deref(), *expires_at, out));
+                    let body = encoded(|out| format::encode_retained(*stamp, message.as_deref(), *expires_at, Form::OF_DATABASES, out));
                     *put = Some(RetainedRow { topic: topic.clone(), stamp: *stamp, body });
                 }
             }
@@ -159,7 +160,7 @@ impl WritePlan {
                 change.drop = change.drop.max(Some(*stamp));
             }
             Op::PutDelayed(delayed) => {
-                let body = encoded(|out| format::encode_delayed(delayed, out));
+                let body = encoded(|out| format::encode_delayed(delayed, Form::OF_DATABASES, out));
                 self.delayed.entry(format::encode_id(delayed.id)).or_default().insert = Some(body);
             }
             Op::DropDelayed(id) => self.delayed.entry(format::encode_id(*id)).or_default().delete(),
@@ -196,7 +197,7 @@ impl WritePlan {
 
 impl EntryRow {
     fn new(entry: &Entry) -> Self {
-        let body = encoded(|out| format::encode_entry(entry, out));
+        let body = encoded(|out| format::encode_entry_as(entry, Form::OF_DATABASES, out));
         let size = format::entry_header(&body).map_or(0, |(_, size, _)| i64::from(size));
         let mid = match entry.body {
             Body::Shared(id, _) => Some(message_key(id)),
@@ -208,7 +209,7 @@ impl EntryRow {
 
 impl RecordRow {
     fn new(record: &SessionRecord) -> Self {
-        Self { ends_at: record.ends_at().map(signed), body: encoded(|out| format::encode_session(record, out)) }
+        Self { ends_at: record.ends_at().map(signed), body: encoded(|out| format::encode_session_as(record, Form::OF_DATABASES, out)) }
     }
 }
 

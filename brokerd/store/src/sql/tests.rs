@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Message, PacketId, Qos};
+use mqtt::{Tags, Message, PacketId, Qos};
 
 use super::plan::{Owner, Owners, WritePlan, hash};
 use super::settings::ServerSettings;
@@ -13,8 +13,8 @@ const SID: Sid = Sid(7);
 
 fn enqueue(seq: u64) -> Op {
     let body = Body::Inline(Arc::new(Message::new("a", &[], b"x")));
-    let (subscription_ids, qos) = (Box::default(), Qos::AtLeastOnce);
-    let entry = Entry { qos, retain: false, subscription_ids, shared: None, expires_at: None, body };
+    let (tags, qos) = (Tags::default(), Qos::AtLeastOnce);
+    let entry = Entry { qos, retain: false, tags, shared: None, expires_at: None, body };
     Op::Enqueue { sid: SID, epoch: 3, seq, entry }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use mqtt::{Message, MessageId, Qos};
+use mqtt::{Tags, Message, MessageId, Qos};
 use store::contract::Place;
 use store::contract::servers::{Kind, Server};
 use store::{
@@ -69,7 +69,7 @@ pub(crate) fn enqueue_bytes(sid: Sid, seq: u64, payload: &[u8]) -> Op {
     let entry = Entry {
         qos: Qos::AtLeastOnce,
         retain: false,
-        subscription_ids: Box::default(),
+        tags: Tags::default(),
         shared: None,
         expires_at: None::<UnixMillis>,
         body: Body::Inline(Arc::new(message)),

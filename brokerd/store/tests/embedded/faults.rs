@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mqtt::{Message, PacketId, Qos};
+use mqtt::{Tags, Message, PacketId, Qos};
 use store::{Batch, Body, Claim, Delayed, DiskSettings, Entry, Op, Outcome, Settings, Sid, State, Store, StoreError};
 
 fn settings(directory: &std::path::Path) -> DiskSettings {
@@ -17,7 +17,7 @@ fn claim() -> Claim {
 fn enqueue(sid: Sid, seq: u64) -> Op {
     let body = Body::Inline(Arc::new(Message::new("a", &[], b"x")));
     let qos = Qos::AtLeastOnce;
-    let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
+    let entry = Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 

@@ -365,7 +365,6 @@ async fn check_will(
     // Other wills are published as soon as this node fails. Storing a login with each would cost too much memory.
     if *delay > 0
         || mqtt::topic::is_delayed(will.topic())
-        || will.has_publisher()
         || identity.attributes().next().is_some()
         || identity.has_unstored_tenant()
     {

@@ -3,26 +3,24 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use store::legacy::Form;
+use mqtt::session::{EndCause, Delivery, Granted, MessageMeta, SessionSnapshot, Stage};
+use store::{SessionDetails, Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
-use mqtt::session::{Delivery, Granted, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, PacketId, Time};
-use store::{Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups::{self, Membership};
+use store::Membership;
 use crate::worker::sessions::replays::RetainedReplays;
-use crate::worker::sessions::stored_history::{self, StoredHistory};
-use crate::worker::sessions::unreleased_ids::{self, UnreleasedIds};
-use crate::worker::sessions::{open_gaps, stored_tenant, suspended, unsent_jobs, user_stamp};
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {
     store::Entry {
         qos: delivery.qos,
         retain: delivery.retain,
-        subscription_ids: delivery.subscription_ids,
+        tags: delivery.tags,
         shared: delivery.shared,
         expires_at: delivery.message.expires_at.map(|at| clock().to_wall(at)),
         body: Body::Inline(delivery.message),
@@ -37,7 +35,7 @@ pub(crate) fn to_delivery(stored: Stored, clock: Reading) -> Delivery {
         message: Arc::new(message),
         qos: entry.qos,
         retain: entry.retain,
-        subscription_ids: entry.subscription_ids,
+        tags: entry.tags,
         shared: entry.shared,
     }
 }
@@ -59,36 +57,7 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
     Identity::of_stored_owner(principal.as_deref(), ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-/// What a record has beside the state of MQTT.
-#[derive(Default)]
-pub(crate) struct RecordExtras {
-    pub(crate) replays: RetainedReplays,
-    pub(crate) former_groups: Vec<Membership>,
-    pub(crate) suspended: Vec<Granted>,
-    pub(crate) unsent_jobs: Vec<PacketId>,
-    pub(crate) unreleased_ids: UnreleasedIds,
-    pub(crate) gap_marks: Vec<mqtt::MessageId>,
-    pub(crate) user_stamp: Option<u64>,
-    pub(crate) history: StoredHistory,
-    tenant: Option<String>,
-}
 
-impl RecordExtras {
-    /// Leaves only the client's own subscriptions in the record.
-    pub(crate) fn take_from(record: &mut SessionRecord) -> Self {
-        Self {
-            replays: RetainedReplays::take_from(record),
-            former_groups: former_groups::take_from(record),
-            suspended: suspended::take_from(record),
-            unsent_jobs: unsent_jobs::take_from(record),
-            unreleased_ids: UnreleasedIds::take_from(record),
-            gap_marks: open_gaps::take_from(record),
-            user_stamp: user_stamp::take_from(record),
-            history: StoredHistory::take_from(record),
-            tenant: stored_tenant::take_from(record),
-        }
-    }
-}
 
 pub(crate) fn to_record(
     entry: &Entry,
@@ -97,11 +66,27 @@ pub(crate) fn to_record(
     clock: Reading,
 ) -> SessionRecord {
     let kept = entry.session.kept();
-    let mut record = SessionRecord {
+    let detached_at = kept.detached_at.map(|at| clock.to_wall(at));
+    // With a connected client, the digests would be outdated at once. Its record is committed before the jobs are written.
+    let is_offline = detached_at.is_some();
+    let history = Some(&entry.history).filter(|_| !entry.is_bridge());
+    let details = SessionDetails {
+        retained_cursors: entry.replays.to_stored(),
+        former_groups: former_groups.to_vec(),
+        suspended: entry.session.suspended_subscriptions().cloned().collect(),
+        unsent_jobs: if is_offline { unsent.to_vec() } else { Vec::new() },
+        archived_ids: entry.session.archived_ids().collect(),
+        digests: if is_offline { entry.session.unreleased_digests().collect() } else { Vec::new() },
+        tenant: entry.identity.has_unstored_tenant().then(|| entry.identity.tenant().into()),
+        times: history.and_then(|it| it.times(entry.conn.is_some(), detached_at)),
+        drops: history.and_then(|it| it.drops()).map(|drops| Box::new(drops.clone())),
+        ..SessionDetails::default()
+    };
+    SessionRecord {
         client_id: (&**entry.session.client_id()).into(),
         version: kept.version,
         expiry: kept.expiry,
-        detached_at: kept.detached_at.map(|at| clock.to_wall(at)),
+        detached_at,
         principal: principal(&entry.identity),
         ip: ip(&entry.identity),
         subscriptions: kept.subscriptions,
@@ -109,24 +94,27 @@ pub(crate) fn to_record(
         next_seq: kept.last_seq + 1,
         first_serial: kept.first_serial,
         serials: kept.serials,
-    };
-    entry.replays.add_to(&mut record);
-    former_groups::add_to(&mut record, former_groups);
-    suspended::add_to(&mut record, &entry.session);
-    unsent_jobs::add_to(&mut record, unsent);
-    unreleased_ids::add_to(&mut record, &entry.session);
-    stored_tenant::add_to(&mut record, &entry.identity);
-    if !entry.is_bridge() {
-        stored_history::add_to(&mut record, &entry.history, entry.conn.is_some());
+        details,
     }
-    record
 }
 
-pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, RecordExtras) {
-    let mut extras = RecordExtras::take_from(&mut record);
-    record.subscriptions.append(&mut extras.suspended);
+/// The QoS 2 jobs of a stored session that no socket has taken. A placeholder has only jobs that may move.
+pub(crate) fn unsent_jobs(record: &SessionRecord, queue: &[Waiting]) -> Vec<PacketId> {
+    if record.is_placeholder() {
+        return queue.iter().filter_map(|waiting| waiting.packet_id).collect();
+    }
+    record.details.unsent_jobs.clone()
+}
+
+pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identity, SessionSnapshot, SessionDetails) {
+    let mut details = record.details;
+    if record.detached_at.is_none() {
+        let times = details.times.get_or_insert_default();
+        (times.disconnected_at, times.end_cause) = (0, Some(EndCause::NodeFailed));
+    }
+    record.subscriptions.append(&mut details.suspended);
     let identity = identity(record.principal, record.ip);
-    let identity = identity.with_stored_tenant(extras.tenant.as_deref()).with_user_stamp(extras.user_stamp);
+    let identity = identity.with_stored_tenant(details.tenant.as_deref()).with_user_stamp(details.user_stamp);
     let kept = SessionSnapshot {
         version: record.version,
         expiry: record.expiry,
@@ -137,7 +125,7 @@ pub(crate) fn from_record(mut record: SessionRecord, clock: Reading) -> (Identit
         serials: record.serials,
         last_seq: record.next_seq.saturating_sub(1),
     };
-    (identity, kept, extras)
+    (identity, kept, details)
 }
 
 pub(crate) fn qos2_receipt_ops(ops: &[Op]) -> Vec<Op> {
@@ -151,9 +139,9 @@ pub(crate) fn decode_delivery(bytes: &[u8], clock: Reading) -> Result<Delivery, 
     Ok(to_delivery(Stored { seq: 0, entry, message }, clock))
 }
 
-pub(crate) fn encode_entry(entry: &store::Entry) -> Bytes {
+pub(crate) fn encode_entry(entry: &store::Entry, form: Form) -> Bytes {
     let mut bytes = Vec::new();
-    store::encode_entry(entry, &mut bytes);
+    store::encode_entry_as(entry, form, &mut bytes);
     bytes.into()
 }
 

@@ -113,8 +113,8 @@ mod tests {
 
     fn enqueue(sid: Sid) -> Op {
         let body = Body::Inline(Arc::new(Message::new("t", &[], b"x")));
-        let (qos, subscription_ids) = (Qos::ExactlyOnce, Box::default());
-        let entry = Entry { qos, retain: false, subscription_ids, shared: None, expires_at: None, body };
+        let (qos, tags) = (Qos::ExactlyOnce, mqtt::Tags::default());
+        let entry = Entry { qos, retain: false, tags, shared: None, expires_at: None, body };
         Op::Enqueue { sid, epoch: 1, seq: 1, entry }
     }
 

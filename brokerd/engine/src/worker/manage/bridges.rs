@@ -49,7 +49,7 @@ impl Workers {
 
     /// When the first waiting message entered the queue, in milliseconds since 1970. May read from the store.
     pub async fn oldest_waiting(&self, session: &str) -> Option<u64> {
-        let at = |delivery: &Delivery| Receipt::of(&delivery.subscription_ids).map(|receipt| receipt.at);
+        let at = |delivery: &Delivery| delivery.tags.receipt().map(|receipt| receipt.at);
         let first = move |entry: &Entry, shared: &Shared| {
             let (seq, _, body) = entry.session.waiting(0).next()?;
             Some(body.map(at).ok_or_else(|| (shared.store.clone(), entry.sid(), seq, shared.clock())))

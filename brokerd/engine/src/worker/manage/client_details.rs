@@ -6,8 +6,8 @@ use brokerd_base::registry::Service;
 
 use crate::worker::manage::by_client_id::IndexedRow;
 use crate::worker::parts::connection_log::ConnectionEvent;
-use crate::worker::sessions::drops::Drops;
-use crate::worker::sessions::end_cause::EndCause;
+use store::Drops;
+use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;

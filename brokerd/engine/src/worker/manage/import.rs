@@ -5,7 +5,8 @@ use std::sync::Arc;
 use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
-use crate::worker::journal::records::{self, RecordExtras};
+use crate::worker::journal::records;
+use store::SessionDetails;
 use crate::worker::manage::superseded::Successor;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::history::LocalHistory;
@@ -54,9 +55,9 @@ impl Workers {
 
     /// Gives a session the subscriptions of its archived predecessor, as far as its client may have them. Returns false if the
     /// session is not a successor: it belongs to another user, or began with a clean start.
-    pub async fn merge_subscriptions(&self, mut record: SessionRecord) -> bool {
+    pub async fn merge_subscriptions(&self, record: SessionRecord) -> bool {
         // An added subscription gets all its retained messages, and merged messages count as not sent.
-        let RecordExtras { former_groups: former, user_stamp, .. } = RecordExtras::take_from(&mut record);
+        let SessionDetails { former_groups: former, user_stamp, .. } = record.details;
         let SessionRecord { client_id, principal, mut subscriptions, .. } = record;
         if self.find_successor(&client_id, principal.clone(), user_stamp, u64::MAX).await == Successor::Unrelated {
             return false;

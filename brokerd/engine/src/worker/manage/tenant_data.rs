@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use brokerd_access::auth::split_client_id;
 use brokerd_config::TenantRoots;
 use mqtt::Message;
-use mqtt::publisher::tenant_of;
 
 use crate::worker::mailbox::Mail;
 use crate::worker::shard::Shard;
@@ -77,7 +76,7 @@ impl TenantSweep<'_> {
     /// A message belongs to the tenant that has published it, and to the one whose mountpoint has its topic.
     fn owns(&self) -> impl Fn(&Message) -> bool + Send + use<> {
         let (tenant, roots) = (self.tenant.clone(), self.roots.clone());
-        move |message| tenant_of(message) == &*tenant || roots.tenant_of(message.topic()) == Some(&*tenant)
+        move |message| message.tenant() == &*tenant || roots.tenant_of(message.topic()) == Some(&*tenant)
     }
 
     async fn sessions(&self, worker: u16) -> Option<()> {

@@ -19,7 +19,6 @@ use crate::worker::manage::tenant_data;
 pub use crate::worker::parts::tenants::questions::{ConnectionQuestion, ConnectionUsage};
 use crate::worker::parts::tenants::tenant::{Holdings, LastCount, TenantUsage};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::stored_tenant;
 use crate::worker::shard::{Shard, superseded};
 use crate::worker::workers::Workers;
 
@@ -86,9 +85,8 @@ impl Workers {
 
 /// The client of a stored session, with its tenant and its mountpoint.
 #[must_use]
-pub fn session_owner(mut record: SessionRecord) -> Identity {
-    let tenant = stored_tenant::take_from(&mut record);
-    records::identity(record.principal, record.ip).with_stored_tenant(tenant.as_deref())
+pub fn session_owner(record: SessionRecord) -> Identity {
+    records::identity(record.principal, record.ip).with_stored_tenant(record.details.tenant.as_deref())
 }
 
 impl Workers {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::worker::sessions::end_cause::EndCause;
+use mqtt::session::EndCause;
 
 /// A row of `brokerctl clients`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

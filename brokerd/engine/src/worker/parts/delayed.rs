@@ -81,7 +81,7 @@ impl DelayedMessage {
     /// The output of a rule has no identity, and names its tenant itself.
     pub(crate) fn tenant(&self) -> &str {
         match self.identity.tenant() {
-            "" => mqtt::publisher::tenant_of(&self.message),
+            "" => self.message.tenant(),
             tenant => tenant,
         }
     }

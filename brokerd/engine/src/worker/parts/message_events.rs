@@ -12,9 +12,8 @@ use brokerd_base::registry::event_order;
 use brokerd_base::time::wall_millis;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
-use mqtt::publisher::Publisher;
+use mqtt::{Publisher, Message, Qos};
 use mqtt::session::Dropped;
-use mqtt::{Message, Qos};
 use rules::MessageEvent;
 
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
@@ -190,7 +189,7 @@ impl MessageEvents {
 }
 
 fn is_rule_output(message: &Message) -> bool {
-    message.has_publisher() && Publisher::split(message.properties()).0 == Some(RULE_PUBLISHER)
+    message.publisher() == Some(RULE_PUBLISHER)
 }
 
 /// Whether the node has made this message: a metric, an event about a client, or a row for a bridge.
@@ -199,13 +198,6 @@ fn is_of_node(message: &Message) -> bool {
     ["$SYS/", rules::TOPIC_PREFIX].iter().any(is_below) || event_order(message.id).is_some()
 }
 
-/// Whether nodes of earlier versions would accept the message if it named this publisher.
-pub(crate) fn fits_with_publisher(message: &Message, publisher: Publisher<'_>, max_packet_size: u32) -> bool {
-    /// The property without the two names.
-    const MAX_OVERHEAD: usize = 15;
-    let names = publisher.client_id.len() + publisher.username.map_or(0, str::len);
-    message.properties().len() + message.payload().len() + names + MAX_OVERHEAD <= max_packet_size as usize
-}
 
 #[cfg(test)]
 mod tests {
@@ -245,7 +237,7 @@ mod tests {
         let mut events = selecting(MessageEvent::ALL);
         let mut presence = Message::new("$presence/pump", &[], b"");
         presence.id = brokerd_base::registry::event_id("pump", brokerd_base::registry::Epoch(1), None);
-        let output = Message::new("t", &[], b"").with_publisher(Some(RULE_PUBLISHER));
+        let output = Message::new("t", &[], b"").with_metadata(mqtt::Metadata::of(Some(RULE_PUBLISHER), ""));
         for message in [output, presence, Message::new("$SYS/x", &[], b""), Message::new("$rule/shop/t", &[], b"")] {
             events.record_dropped(None, &Arc::new(message), "no_subscribers");
         }
@@ -267,7 +259,7 @@ mod tests {
     fn named_message_stays_within_the_packet_size() {
         let (message, id) = (Message::new("t", &[], b"x"), "c".repeat(10_000));
         let publisher = Publisher { client_id: &id, username: Some("ann") };
-        let size = u32::try_from(message.with_publisher(Some(publisher)).properties().len() + 1).unwrap();
+        let size = u32::try_from(message.with_metadata(mqtt::Metadata::of(Some(publisher), "")).properties().len() + 1).unwrap();
         assert!(fits_with_publisher(&message, publisher, size) && !fits_with_publisher(&message, publisher, size - 1));
     }
 }

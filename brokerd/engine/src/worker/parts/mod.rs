@@ -20,7 +20,6 @@ pub(crate) mod presence;
 pub(crate) mod queue_shares;
 pub(crate) mod queued_wills;
 pub(crate) mod refused_filters;
-pub(crate) mod retained_outputs;
 pub(crate) mod route_plan;
 pub(crate) mod rule_runner;
 pub(crate) mod sent_wills;

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use brokerd_base::Shares;
-use mqtt::publisher::tenant_of;
 use platform::hash::HashMap;
 use store::Stored;
 
@@ -56,7 +55,7 @@ impl QueueAccount {
         for (seq, size) in read {
             let found = page.binary_search_by_key(&seq, |stored| stored.seq).ok();
             self.unread_bytes -= size;
-            self.add(seq, size, found.map_or("", |index| tenant_of(&page[index].message)));
+            self.add(seq, size, found.map_or("", |index| page[index].message.tenant()));
         }
     }
 

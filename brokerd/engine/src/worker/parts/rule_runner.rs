@@ -10,8 +10,7 @@ use brokerd_base::router::derived_key;
 use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
-use mqtt::publisher::Publisher;
-use mqtt::{Message, ReasonCode, Receipt, Time, codec};
+use mqtt::{Publisher, Message, ReasonCode, Receipt, Time, codec};
 use rules::{
     ClientScope, Context, Destination, Details, Event, Input, Limits, MessageEvent, Outcome, Output, Publication,
     Verdict,
@@ -124,7 +123,7 @@ impl RuleRunner {
             message,
             topic: message.topic(),
             id: Receipt::new(message.id, message.qos, 0).id,
-            publisher: named.or_else(|| Publisher::split(message.properties()).0),
+            publisher: named.or_else(|| message.publisher()),
             ip: client.map(|it| it.identity.ip()),
             port: client.and_then(|it| it.port),
             bridge: None,
@@ -296,7 +295,7 @@ pub(crate) struct RuleResult {
 /// An event with the fields of EMQX. An event about subscriptions becomes one for each filter.
 pub(crate) fn event_contexts(message: &Message, id: u128) -> Vec<Context> {
     let Some(event) = ClientEvent::from_json(message.payload()) else { return Vec::new() };
-    let scope: Value = scope::json_of(message).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+    let scope: Value = message.metadata().client_scope.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
     let Some(kind) = Event::ALL.into_iter().find(|kind| kind.name().rsplit('.').next() == Some(&event.event)) else {
         return Vec::new();
     };

@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use store::SessionTimes;
 use brokerd_access::auth::Principal;
 use brokerd_base::time::wall_millis;
 
 use crate::listener::{Connected, Listener};
 use crate::worker::sessions::ack_latency::AckLatency;
-use crate::worker::sessions::drops::{DropCause, Drops};
-use crate::worker::sessions::end_cause::EndCause;
-use crate::worker::sessions::stored_history::StoredHistory;
+use store::{DropCause, Drops};
+use mqtt::session::EndCause;
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,6 +47,8 @@ struct RareFields {
     connected_at: Timestamp,
     end_cause: Option<EndCause>,
     drops: Option<Box<Drops>>,
+    /// Whether the session waits for its record to be written.
+    has_unsaved_drops: bool,
     local: Option<Box<LocalFields>>,
 }
 
@@ -103,12 +105,22 @@ impl SessionHistory {
     }
 
     /// `detached_at` is the record's own time of the disconnect.
-    pub(crate) fn restore(stored: StoredHistory, detached_at: u64) -> Self {
-        let disconnected_at = if stored.disconnected_at > 0 { stored.disconnected_at } else { detached_at };
-        let is_known = stored.connected_at > 0 || stored.cause.is_some() || stored.drops.is_some();
-        let connected_at = Timestamp::from_millis(stored.connected_at);
-        let rare = RareFields { connected_at, end_cause: stored.cause, drops: stored.drops, local: None };
-        Self { rare: is_known.then(|| Box::new(rare)), ..Self::new(stored.created_at, disconnected_at) }
+    pub(crate) fn restore(times: SessionTimes, drops: Option<Box<Drops>>, detached_at: u64) -> Self {
+        let SessionTimes { created_at, connected_at, disconnected_at, end_cause } = times;
+        let is_known = connected_at > 0 || end_cause.is_some() || drops.is_some();
+        let rare = RareFields { connected_at: Timestamp::from_millis(connected_at), end_cause, drops, ..RareFields::default() };
+        let since = if disconnected_at > 0 { disconnected_at } else { detached_at };
+        Self { rare: is_known.then(|| Box::new(rare)), ..Self::new(created_at, since) }
+    }
+
+    /// For a record with this time of the disconnect. `None` if nothing is known.
+    pub(crate) fn times(&self, is_connected: bool, detached_at: Option<u64>) -> Option<SessionTimes> {
+        let (created_at, connected_at) = (self.created_at(), self.connected_at(is_connected));
+        // The record's own time comes from another clock, and differs by a few milliseconds.
+        let exact = |at: u64| Some(self.last_change_at()).filter(|it| !is_connected && it.abs_diff(at) < 1000);
+        let disconnected_at = detached_at.map_or(0, |at| exact(at).unwrap_or(at));
+        let times = SessionTimes { created_at, connected_at, disconnected_at, end_cause: self.end_cause() };
+        (created_at > 0 || connected_at > 0).then_some(times)
     }
 
     /// Milliseconds since 1970, or 0 if it is unknown.
@@ -154,8 +166,8 @@ impl SessionHistory {
 
     /// Returns whether that is a change.
     pub(crate) fn set_unsaved_drops(&mut self, is_unsaved: bool) -> bool {
-        let drops = self.rare.as_mut().and_then(|rare| rare.drops.as_mut());
-        drops.is_some_and(|drops| std::mem::replace(&mut drops.is_unsaved, is_unsaved) != is_unsaved)
+        let rare = self.rare.as_mut().filter(|rare| rare.drops.is_some());
+        rare.is_some_and(|rare| std::mem::replace(&mut rare.has_unsaved_drops, is_unsaved) != is_unsaved)
     }
 
     fn local(&self) -> Option<&LocalFields> {
@@ -185,9 +197,9 @@ impl SessionHistory {
             Principal::User(name) => Some(&**name),
             Principal::Anonymous => None,
         };
-        let RareFields { drops, local, .. } = self.rare.take().map(|rare| *rare).unwrap_or_default();
+        let RareFields { drops, has_unsaved_drops, local, .. } = self.rare.take().map(|rare| *rare).unwrap_or_default();
         if drops.is_some() {
-            self.rare.get_or_insert_default().drops = drops;
+            self.rare = Some(Box::new(RareFields { drops, has_unsaved_drops, ..RareFields::default() }));
         }
         if let Some(local) = local.filter(|local| !local.refusals.is_empty()) {
             self.local_mut().refusals = local.refusals;

@@ -62,7 +62,7 @@ impl CustomQueues {
             let capabilities = Capabilities { subscription_ids: true, ..capabilities };
             // Databases and HTTP servers accept any text, and a bridge to a broker reports what that broker refuses.
             let limits = SessionLimits { queue, capabilities, forward_control_characters: true, ..of_clients.clone() };
-            SessionLimits { gets_publishers: true, max_subscriptions: 0, ..limits }
+            SessionLimits { gets_bridge_header: true, max_subscriptions: 0, ..limits }
         };
         let events = brokerd_config::Bridge::of_events(config.mqtt.presence);
         let bridges = config.bridges.iter().chain([&events]);

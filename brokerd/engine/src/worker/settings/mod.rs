@@ -52,7 +52,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         max_subscription_bytes: mqtt.max_subscription_bytes,
         capabilities,
         forward_control_characters: mqtt.forward_control_characters,
-        gets_publishers: false,
+        gets_bridge_header: false,
         auth_timeout: u64::try_from(mqtt.connect_timeout.as_millis()).unwrap_or(u64::MAX),
     };
     let custom_queues = CustomQueues::new(config, &session, queue_troubles);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::journal::records;
-use crate::worker::journal::records::RecordExtras;
+use store::SessionDetails;
 use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
@@ -28,7 +28,7 @@ use crate::worker::turn::ConfirmWaiter;
 /// A session that is built from the pages of another node.
 pub(crate) struct FetchedSession {
     pub(crate) session: Session,
-    pub(crate) extras: RecordExtras,
+    pub(crate) details: SessionDetails,
     pub(crate) identity: Identity,
     pub(crate) sid: Option<Sid>,
     pub(crate) epoch: Epoch,
@@ -47,7 +47,7 @@ impl Shard {
     /// Makes a session live, unless a later one exists. Returns its handle, and the version of its routes.
     pub(crate) fn insert_fetched(&mut self, fetched: FetchedSession) -> Option<(SessionHandle, u64)> {
         self.begin_turn();
-        let FetchedSession { mut session, extras, identity, sid, epoch, .. } = fetched;
+        let FetchedSession { mut session, details, identity, sid, epoch, .. } = fetched;
         let client_id = session.client_id().clone();
         if self.sessions.by_id(&client_id).is_some_and(|entry| entry.epoch > epoch) {
             sid.into_iter().for_each(|sid| self.push_op(Op::DropSession { sid, epoch: epoch.0 }));
@@ -61,7 +61,7 @@ impl Shard {
         } else {
             MoveState::Settled
         };
-        let (slot, version) = self.insert_offline(session, identity, extras, sid, (epoch, stay), fetched.detached_at);
+        let (slot, version) = self.insert_offline(session, identity, details, sid, (epoch, stay), fetched.detached_at);
         exclusive::add_session(self, slot, SessionSource::OtherNode);
         self.save_session(slot);
         self.begin_arrival(slot, fetched.last_seq, true);

@@ -6,12 +6,11 @@ use crate::worker::parts::client_log::limit_texts::share_text;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqtt::{Metadata, Publisher, Message, MessageId, Qos, ReasonCode, Time};
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};
 use brokerd_base::time::wall_millis;
-use mqtt::publisher::Publisher;
-use mqtt::{Message, MessageId, Qos, ReasonCode, Time};
 
 use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
@@ -85,15 +84,15 @@ impl Shard {
             return ReasonCode::TopicNameInvalid;
         };
         // The publisher is named again when the message is due.
-        let mut later = Message::new(inner, Publisher::split(message.properties()).1, message.payload());
+        let mut later = Message::new(inner, message.properties(), message.payload());
         (later.qos, later.retain, later.expires_at) = (message.qos, message.retain, message.expires_at);
         if message.is_unrepeatable() {
             later.mark_unrepeatable();
         }
         let tenant =
-            if &*client_id == RULE_CLIENT_ID { mqtt::publisher::tenant_of(message) } else { identity.tenant() };
+            if &*client_id == RULE_CLIENT_ID { message.tenant() } else { identity.tenant() };
         if tenant != identity.tenant() {
-            later = mqtt::publisher::with_owner(&later, None, tenant);
+            later = later.with_metadata(Metadata::of(None, tenant));
         }
         let reserved = match self.is_within_delayed_share(tenant, later.heap_size()) {
             true => self.delayed.reserve(later.heap_size(), self.shared.settings.delayed),

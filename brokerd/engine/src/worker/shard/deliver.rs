@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, MessageId, Qos, Receipt};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
@@ -10,7 +11,6 @@ use brokerd_base::time::{wall_millis, wall_nanos};
 use brokerd_base::trace::MessageTrace;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
-use mqtt::{Message, MessageId, Qos, Receipt};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
@@ -145,7 +145,7 @@ impl Shard {
             message: message.clone(),
             qos: message.qos,
             retain: false,
-            subscription_ids: Box::default(),
+            tags: Tags::default(),
             shared: None,
         };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
@@ -165,7 +165,7 @@ impl Shard {
             if !self.arrivals.is_empty() && self.arrivals.intercept(entry, slot, &delivery, from, &self.counters) {
                 continue;
             }
-            if !delivery.subscription_ids.is_empty() && entry.is_bridge() {
+            if !delivery.tags.is_empty() && entry.is_bridge() {
                 deliver_to_bridge(self, slot, &delivery);
                 continue;
             }
@@ -323,7 +323,7 @@ fn merge_subscriptions(
         && (one.flags & unusual == 0
             || !is_own && entry.hiding_flags(one.flags, &delivery.message, shard.policy()) == 0)
         && one.subscription_id == 0
-        && delivery.subscription_ids.is_empty()
+        && delivery.tags.is_empty()
     {
         set_options(delivery, one.qos, one.flags);
         return check.is_none_or(|session| session.is_subscribed(one.serial));
@@ -364,7 +364,7 @@ fn merge_several(delivery: &mut Delivery, of_session: &[Subscriber], skipped: u8
     if active().any(|one| one.flags & NEEDS_RECEIPT != 0) {
         Receipt::sign(delivery, wall_millis());
     } else {
-        delivery.subscription_ids = active().map(|one| one.subscription_id).filter(|id| *id != 0).collect();
+        delivery.tags = active().map(|one| one.subscription_id).collect();
     }
     true
 }

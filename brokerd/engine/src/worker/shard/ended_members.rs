@@ -13,9 +13,8 @@ use crate::worker::mailbox::command::Task;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
 use crate::worker::sessions::entry::{Entry, MoveState};
-use crate::worker::sessions::former_groups::{self, Membership};
+use store::Membership;
 use crate::worker::sessions::table::Slot;
-use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::{Shard, handover, reassign};
 
 /// Whether the session is or was a member, and the store may have jobs of it.
@@ -85,9 +84,9 @@ pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
     let Some(record) = &head.record else { return false };
     let clock = shard.shared.clock();
     let messages = head.queue.iter().map(|waiting| records::to_message_meta(*waiting, clock));
-    let unsent = unsent_jobs::of_stored(record, &head.queue).into_iter().collect();
+    let unsent = records::unsent_jobs(record, &head.queue).into_iter().collect();
     let messages = messages.filter(|message| may_move(message, &unsent));
-    read_later(shard, head.sid, messages, former_groups::all_memberships(record), false);
+    read_later(shard, head.sid, messages, record.memberships(), false);
     let has_jobs = shard.reassignments.has_open(head.sid);
     if has_jobs {
         let next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq + 1));

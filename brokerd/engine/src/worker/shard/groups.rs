@@ -4,6 +4,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, Qos, ReasonCode};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router;
 use brokerd_base::router::{
@@ -12,7 +13,6 @@ use brokerd_base::router::{
 };
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
-use mqtt::{Message, Qos, ReasonCode};
 
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
@@ -122,7 +122,7 @@ impl Shard {
         let GroupDelivery { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
         let outbound = Outbound {
-            message: job_key::detach(message.clone()),
+            message: message.clone(),
             ticket: None,
             share: Some(Arc::new(share)),
             retained_at: 0,
@@ -346,7 +346,7 @@ fn to_delivery(
         message: job,
         qos,
         retain: message.retain && member.flags & Subscriber::RETAIN_AS_PUBLISHED != 0,
-        subscription_ids: if member.subscription_id == 0 { Box::default() } else { [member.subscription_id].into() },
+        tags: Tags::of_subscription(member.subscription_id),
         shared: NonZeroU32::new(member.serial),
     }
 }
@@ -374,7 +374,7 @@ fn send_to_target(
             let GroupDelivery { group, key, hops, floor } = for_group;
             let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
             let outbound = Outbound {
-                message: job_key::detach(message.clone()),
+                message: message.clone(),
                 ticket,
                 share: Some(Arc::new(share)),
                 retained_at: 0,

@@ -13,7 +13,7 @@ use mqtt::session::{Delivery, Granted, Recorded, Session};
 use mqtt::{Receipt, Time, Version};
 use store::{Sid, State, UnixMillis};
 
-use crate::worker::journal::records::RecordExtras;
+use store::SessionDetails;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::message_history::{
     HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
@@ -82,7 +82,7 @@ impl<'a> LocalHistory<'a> {
                 .insert_offline(
                     session,
                     identity,
-                    RecordExtras::default(),
+                    SessionDetails::default(),
                     new_sid,
                     (epoch, MoveState::Settled),
                     shard.shared.clock().wall,
@@ -336,6 +336,6 @@ fn after_removal(arrived_at: Time, clock: Reading) -> UnixMillis {
 /// The time in the receipt is the same in every search. If a clock was set since, the age of the message counts.
 pub(crate) fn recorded_time(arrived_at: Time, body: &Delivery, clock: Reading) -> UnixMillis {
     let by_age = clock.to_wall(arrived_at);
-    let of_receipt = Receipt::of(&body.subscription_ids).map(|receipt| receipt.at);
+    let of_receipt = body.tags.receipt().map(|receipt| receipt.at);
     of_receipt.filter(|at| at.abs_diff(by_age) < CLOCK_TOLERANCE).unwrap_or(by_age)
 }

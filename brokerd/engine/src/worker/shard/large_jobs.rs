@@ -3,9 +3,8 @@
 
 use brokerd_base::router::{GroupDelivery, PeerSet, Target};
 use mqtt::codec::{self, PublishOut};
-use mqtt::publisher::Publisher;
+use mqtt::{Publisher, Message, PacketId, Qos, Version};
 use mqtt::session::Reclaim;
-use mqtt::{Message, PacketId, Qos, Version};
 
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
@@ -24,7 +23,7 @@ pub(super) const fn is_searching(hops: u8) -> bool {
 fn packet_size(job: &Message) -> usize {
     let publish = PublishOut {
         topic: job.topic_bytes(),
-        properties: Publisher::split(job.properties()).1,
+        properties: job.properties(),
         payload: job.payload(),
         qos: job.qos,
         dup: false,

@@ -5,9 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_base::trace::SparkplugSample;
 use mqtt::message::SharedMessage;
-use mqtt::publisher::Publisher;
+use mqtt::{Publisher, Message, Qos};
 use mqtt::topic::MAX_TEXT;
-use mqtt::{Message, Qos};
 use sparkplug::{Birth, Kind, Topic};
 
 use crate::worker::parts::births::{Births, Certificates, Readers, publisher_at};
@@ -64,16 +63,16 @@ pub(super) fn accepted(shard: &mut Shard, message: &SharedMessage, name: &str, f
 /// If the new certificate does not fit, the old one is deleted, because it would give aliases wrong names.
 fn replace_certificate(shard: &mut Shard, topic: &str, birth: &Message, from: Option<Slot>) {
     let former = shard.shared.retained.get(topic, shard.turn.now);
-    let size = |message: &Message| Publisher::split(message.properties()).1.len() + message.payload().len();
+    let size = |message: &Message| message.properties().len() + message.payload().len();
     let tenant = from.and_then(|slot| shard.intake.rate_limits.tenant(shard.sessions.handle(slot)?));
     let exceeds_quota =
         tenant.is_some_and(|it| it.is_storage_full()) && size(birth) > former.as_deref().map_or(0, size);
-    let mut certificate = Message::new(topic, birth.properties(), birth.payload());
+    let mut certificate = Message::from_parts(topic, birth.metadata(), birth.properties(), birth.payload());
     (certificate.qos, certificate.expires_at) = (birth.qos.min(Qos::AtLeastOnce), birth.expires_at);
     if exceeds_quota || topic.len() > MAX_TEXT || !publish_certificate(shard, certificate, from) {
         shard.births.count_overflows(1);
         if former.is_some() {
-            publish_certificate(shard, Message::new(topic, birth.properties(), &[]), from);
+            publish_certificate(shard, Message::from_parts(topic, birth.metadata(), birth.properties(), &[]), from);
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use mqtt::{Tags, Message, Qos, ReasonCode, Version, codec, topic};
 use brokerd_access::auth::DecisionCache;
 use brokerd_base::metrics::Counter;
 use brokerd_base::retain::Content;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Closing, Delivery, Granted, Session};
-use mqtt::{Message, Qos, ReasonCode, Version, codec, topic};
 use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 
@@ -183,8 +183,8 @@ impl Shard {
         }
         for mut message in messages {
             self.assign_id(&mut message);
-            let (message, qos, subscription_ids) = (Arc::new(message), Qos::AtLeastOnce, Box::default());
-            let delivery = Delivery { message, qos, retain: false, subscription_ids, shared: None };
+            let (message, qos, tags) = (Arc::new(message), Qos::AtLeastOnce, Tags::default());
+            let delivery = Delivery { message, qos, retain: false, tags, shared: None };
             self.step_session(slot, |session, limits, now, out| session.deliver(&delivery, limits, now, out));
         }
         let (result_tx, stored) = oneshot::channel();
@@ -360,6 +360,6 @@ fn assign_subscriptions(delivery: &mut Delivery, session: &Session) -> bool {
     let matching: Vec<_> = session.subscriptions().filter(brings).take(most).collect();
     let Some(first) = matching.first() else { return false };
     delivery.shared = delivery.shared.and(NonZeroU32::new(first.serial));
-    delivery.subscription_ids = matching.iter().map(|granted| granted.id).filter(|id| *id != 0).collect();
+    delivery.tags = matching.iter().map(|granted| granted.id).collect();
     true
 }

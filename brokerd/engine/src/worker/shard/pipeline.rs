@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use mqtt::{Metadata, Publisher, Message, Qos, ReasonCode};
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
 use brokerd_config::DenyAction;
 use mqtt::message::SharedMessage;
-use mqtt::publisher::{Publisher, tenant_of, with_owner};
-use mqtt::{Message, Qos, ReasonCode};
 use rules::Output;
 
 use crate::worker::parts::client_log::limit_texts::limit_text;
@@ -164,8 +163,8 @@ impl<'a> Origin<'a> {
     /// A copy of a retained message, if the tenant that it names has to change.
     #[inline(never)]
     fn name_tenant(self, shard: &Shard, message: &Message) -> Option<SharedMessage> {
-        let tenant = self.tenant(shard).filter(|tenant| *tenant != tenant_of(message))?;
-        Some(Arc::new(with_owner(message, Publisher::split(message.properties()).0, tenant)))
+        let tenant = self.tenant(shard).filter(|tenant| *tenant != message.tenant())?;
+        Some(Arc::new(message.with_metadata(Metadata::of(message.publisher(), tenant))))
     }
 
     /// See [`Envelope::from`] and [`Envelope::publisher`].

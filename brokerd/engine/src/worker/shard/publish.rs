@@ -74,7 +74,7 @@ impl Shard {
             return self.refuse_unstored(session, token, reason);
         }
         if token.is_some() && self.shared.index.has_full_queues() {
-            if self.hits_full_queue(topic, mqtt::publisher::tenant_of(&message), Some(slot)) {
+            if self.hits_full_queue(topic, message.tenant(), Some(slot)) {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
             }

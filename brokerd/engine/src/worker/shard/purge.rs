@@ -2,7 +2,7 @@
 
 use brokerd_base::metrics::Counter;
 
-use crate::worker::sessions::drops::DropCause;
+use store::DropCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 

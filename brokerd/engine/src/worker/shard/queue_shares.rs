@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{Subscriber, full_queue_filter};
-use mqtt::publisher::tenant_of;
 use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
 use mqtt::{Qos, topic};
 use store::Sid;
@@ -37,7 +36,7 @@ pub(super) fn is_shared_by_tenants(shard: &Shard, slot: Slot) -> bool {
 pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     open_account(shard, slot);
     let Some((limits, queued)) = queue_state(shard, slot) else { return };
-    let (tenant, size) = (tenant_of(&delivery.message), delivery.message.heap_size());
+    let (tenant, size) = (delivery.message.tenant(), delivery.message.heap_size());
     let refuses = limits.when_full == WhenFull::Refuse;
     let is_in_share =
         shard.queue_shares.get(&slot).is_none_or(|account| account.bytes.admits(tenant, size, queued, limits.bytes));
@@ -77,7 +76,7 @@ fn open_account(shard: &mut Shard, slot: Slot) {
     let mut account = QueueAccount::default();
     for (seq, size, body) in entry.session.sized_messages() {
         match body {
-            Some(delivery) => account.add(seq, size, tenant_of(&delivery.message)),
+            Some(delivery) => account.add(seq, size, delivery.message.tenant()),
             None => account.add_unread(seq, size),
         }
     }
@@ -106,7 +105,7 @@ pub(super) fn record_step(shard: &mut Shard, slot: Slot) {
     for change in &shard.out.changes {
         match change {
             Change::Queued { seq, delivery, .. } => {
-                account.add(*seq, delivery.message.heap_size(), tenant_of(&delivery.message))
+                account.add(*seq, delivery.message.heap_size(), delivery.message.tenant())
             }
             Change::Gone { seq } => account.remove(*seq),
             _ => {}

@@ -11,7 +11,7 @@ use mqtt::{Message, Qos};
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups::Membership;
+use store::Membership;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::down_peer_with_capacity;
 use crate::worker::shard::member_state::queue_limits;

@@ -14,7 +14,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups::Membership;
+use store::Membership;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::member_state::{space_for_moves, space_in};
 use crate::worker::shard::reassign::{self, Undelivered};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use mqtt::{Tags, Qos, Receipt};
 use brokerd_base::time::wall_millis;
 use mqtt::session::Delivery;
-use mqtt::{Qos, Receipt};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
@@ -98,9 +98,9 @@ impl Shard {
         let mut has_qos2 = false;
         for message in page.messages {
             let qos = message.qos.min(granted.options.qos);
-            let subscription_ids = if granted.id == 0 { Box::default() } else { Box::from([granted.id]) };
+            let tags = Tags::of_subscription(granted.id);
             // Messages for a new subscription have RETAIN 1 [MQTT-3.3.1-8].
-            let mut delivery = Delivery { message: message.clone(), qos, retain: true, subscription_ids, shared: None };
+            let mut delivery = Delivery { message: message.clone(), qos, retain: true, tags, shared: None };
             if needs_receipts {
                 Receipt::sign(&mut delivery, wall_millis());
             }

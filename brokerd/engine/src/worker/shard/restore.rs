@@ -13,14 +13,15 @@ use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
 use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis};
 
-use crate::worker::journal::records::{self, RecordExtras};
+use crate::worker::sessions::replays::RetainedReplays;
+use crate::worker::journal::records;
+use store::SessionDetails;
 use crate::worker::parts::groups::handovers::Handover;
 use crate::worker::parts::sent_wills::RestoredWill;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::sessions::unsent_jobs;
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
@@ -96,14 +97,14 @@ impl Shard {
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
         let has_will = record.will.is_some();
-        let unsent_jobs = unsent_jobs::of_stored(&record, &head.queue);
-        let (identity, mut kept, mut extras) = records::from_record(record, clock);
+        let unsent_jobs = records::unsent_jobs(&record, &head.queue);
+        let (identity, mut kept, mut details) = records::from_record(record, clock);
         // An MQTT 3 client cannot choose its expiry. A session that was stored with a shorter default gets today's.
         if kept.version != Version::V5 && kept.expiry > 0 {
             kept.expiry = kept.expiry.max(self.shared.settings.server.session_expiry);
         }
-        extras.unsent_jobs = unsent_jobs;
-        let gap_marks = std::mem::take(&mut extras.gap_marks);
+        details.unsent_jobs = unsent_jobs;
+        let gap_marks = std::mem::take(&mut details.gap_marks);
         let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         if message_history::recognize(&mut session, &identity) {
@@ -111,7 +112,7 @@ impl Shard {
         }
         self.counters.inc(Counter::SessionRestored);
         let (slot, version) =
-            self.insert_offline(session, identity, extras, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
+            self.insert_offline(session, identity, details, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         gaps::restore(self, slot, &gap_marks);
         // A second copy of each will could use up the working space. The record is saved when its will is published.
         let lacks_space = has_will && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room());
@@ -129,27 +130,28 @@ impl Shard {
         &mut self,
         mut session: Session,
         identity: Identity,
-        extras: RecordExtras,
+        details: SessionDetails,
         sid: Option<Sid>,
         (epoch, stay): (Epoch, MoveState),
         detached_at: UnixMillis,
     ) -> (Slot, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
-        session.restore_unsent(&extras.unsent_jobs);
-        extras.unreleased_ids.restore(&mut session);
+        session.restore_unsent(&details.unsent_jobs);
+        session.mark_archived(&details.archived_ids);
+        session.restore_digests(&details.digests);
         self.shared.histories.register(&mut session, &identity, self.turn.now);
         if store::successor_id(session.client_id()).is_some() {
             self.shared.superseded.notify_one();
         }
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
-        let history = SessionHistory::restore(extras.history, wall_millis().saturating_sub(gone_for));
+        let history = SessionHistory::restore(details.times.unwrap_or_default(), details.drops, wall_millis().saturating_sub(gone_for));
         let slot = self.insert_session(session, identity, history);
         if let Some(entry) = self.sessions.at_mut(slot) {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
-            entry.replays = extras.replays;
-            self.members.former.set(entry.handle(slot), extras.former_groups);
-            self.members.unsent.set(entry.handle(slot), extras.unsent_jobs);
+            entry.replays = RetainedReplays::restore(details.retained_cursors);
+            self.members.former.set(entry.handle(slot), details.former_groups);
+            self.members.unsent.set(entry.handle(slot), details.unsent_jobs);
         }
         self.sessions.set_sid(slot, sid);
         if let Some(entry) = self.sessions.at(slot) {
@@ -226,7 +228,7 @@ impl Shard {
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
         let identity = records::identity(kept.principal, kept.ip);
-        self.insert_offline(session, identity, RecordExtras::default(), None, (epoch, MoveState::Settled), clock.wall);
+        self.insert_offline(session, identity, SessionDetails::default(), None, (epoch, MoveState::Settled), clock.wall);
     }
 
     /// The first message after `after` without a body, if the session is still offline.

@@ -18,7 +18,7 @@ use crate::worker::mailbox::command::{Command, QueryPurpose};
 use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
-use crate::worker::sessions::drops::DropCause;
+use store::DropCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::reassign::{self, memberships};
 use crate::worker::shard::{Shard, exclusive, handover, observe};

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use mqtt::{Metadata, Publisher, Message, Qos, topic};
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, is_delayed, is_will};
@@ -14,13 +15,10 @@ use brokerd_base::router::{
 };
 use brokerd_base::time::wall_nanos;
 use mqtt::message::SharedMessage;
-use mqtt::publisher::{Publisher, with_owner};
-use mqtt::{Message, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::fan_outs::may_be_sliced;
 use crate::worker::parts::history_filters::IS_HISTORY;
-use crate::worker::parts::message_events::fits_with_publisher;
 use crate::worker::parts::route_plan::{Dispatch, RoutePlan};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
@@ -107,11 +105,9 @@ impl Shard {
         publisher: Option<Publisher<'_>>,
         tenant: &str,
     ) -> Option<Message> {
-        let max_size = self.shared.settings.decode.max_packet_size;
-        let is_for_event = |publisher| self.message_events.is_on() && fits_with_publisher(message, publisher, max_size);
-        match publisher.filter(|it| is_for_event(*it) || self.needs_publisher(message.topic())) {
-            Some(publisher) => Some(with_owner(message, Some(publisher), tenant)),
-            None => message.has_publisher().then(|| message.with_publisher(None)),
+        match publisher.filter(|_| self.message_events.is_on() || self.needs_publisher(message.topic())) {
+            Some(publisher) => Some(message.with_metadata(Metadata::of(Some(publisher), tenant))),
+            None => message.has_metadata().then(|| message.with_metadata(Metadata::default())),
         }
     }
 

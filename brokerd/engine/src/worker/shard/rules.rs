@@ -4,21 +4,19 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqtt::{Metadata, Publisher, Message, PacketId, Qos, ReasonCode, topic};
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
-use mqtt::publisher::{Publisher, tenant_of, with_owner};
-use mqtt::{Message, PacketId, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, MessageEvent, Output};
 use tokio::sync::oneshot;
 
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::indexing::PostponedWork;
-use crate::worker::parts::message_events::{RULE_PUBLISHER, fits_with_publisher};
-use crate::worker::parts::retained_outputs;
+use crate::worker::parts::message_events::RULE_PUBLISHER;
 use crate::worker::parts::rule_runner::{RULE_CLIENT_ID, RuleResult, Sender};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, observe, pipeline};
@@ -41,9 +39,9 @@ pub(crate) struct EventBatch {
 /// An output that a queue or a store keeps counts for the tenant of its original.
 fn name_tenant(Output { message, destination, .. }: &mut Output, tenant: &str) {
     if matches!(destination, Destination::Bridge(_)) || !message.retain && topic::is_delayed(message.topic()) {
-        *message = with_owner(message, Publisher::split(message.properties()).0, tenant);
+        *message = message.with_metadata(Metadata::of(message.publisher(), tenant));
     } else if message.retain {
-        *message = retained_outputs::with_tenant(message, tenant);
+        *message = message.with_metadata(Metadata { tenant, is_rule_output: true, ..Metadata::default() });
     }
 }
 
@@ -111,10 +109,10 @@ impl Shard {
         let mut is_full = || match topic::is_delayed(message.topic()) {
             true => {
                 let (size, limits) = (message.heap_size(), self.shared.settings.delayed);
-                !self.delayed.has_capacity(size, limits) || !self.is_within_delayed_share(tenant_of(message), size)
+                !self.delayed.has_capacity(size, limits) || !self.is_within_delayed_share(message.tenant(), size)
             }
             false => {
-                self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), tenant_of(message), None)
+                self.shared.index.has_full_queues() && self.hits_full_queue(message.topic(), message.tenant(), None)
             }
         };
         trouble.or_else(|| is_full().then_some(ReasonCode::QuotaExceeded))
@@ -192,7 +190,7 @@ impl Shard {
     ) -> Result<Option<oneshot::Receiver<bool>>, String> {
         self.begin_turn();
         let mut ruled = self.rule_runner.rerun(letter, bridge, id, &self.shared.settings.decode)?;
-        let tenant = tenant_of(letter);
+        let tenant = letter.tenant();
         if !tenant.is_empty() {
             ruled.outputs.iter_mut().for_each(|output| name_tenant(output, tenant));
         }
@@ -226,7 +224,7 @@ impl Shard {
     #[inline(never)]
     pub(super) fn record_refusal_event(&mut self, slot: Slot, message: &Message, reason: ReasonCode) {
         if self.message_events.selects(MessageEvent::Dropped) {
-            let mut message = message.with_publisher(None);
+            let mut message = message.with_metadata(Metadata::default());
             if message.id.sequence == 0 {
                 self.assign_id(&mut message);
             }
@@ -259,7 +257,7 @@ impl Shard {
             let (ruled, spent) = self.rule_runner.run_message_event(&event, &self.shared.settings.decode);
             steps += STEPS_PER_EVENT + spent;
             if let Some(mut ruled) = ruled {
-                self.prevent_event_loop(&mut ruled, event.message.is_none());
+                Self::prevent_event_loop(&mut ruled.outputs, event.message.is_none());
                 pipeline::route_only_outputs(self, *ruled, None);
             }
         }
@@ -269,18 +267,10 @@ impl Shard {
 
     /// Marks the outputs for an event, so that they cause no events. A message that is only in the store hides its mark,
     /// so the event may be about an output. The new outputs then must not expire in the same queue.
-    fn prevent_event_loop(&self, RuleResult { active, outputs, .. }: &mut RuleResult, lacks_message: bool) {
-        outputs.retain_mut(|Output { rule, destination, message, expires_in }| {
-            if !matches!(destination, Destination::Subscribers { .. }) {
-                return true;
-            }
-            if !fits_with_publisher(message, RULE_PUBLISHER, self.shared.settings.decode.max_packet_size) {
-                self.rule_runner.record_lost(active, *rule, message, ReasonCode::PacketTooLarge);
-                return false;
-            }
-            (*message, *expires_in) =
-                (message.with_publisher(Some(RULE_PUBLISHER)), expires_in.filter(|_| !lacks_message));
-            true
-        });
+    fn prevent_event_loop(outputs: &mut [Output], lacks_message: bool) {
+        for output in outputs.iter_mut().filter(|it| matches!(it.destination, Destination::Subscribers { .. })) {
+            output.message = output.message.with_metadata(Metadata::of(Some(RULE_PUBLISHER), ""));
+            output.expires_in = output.expires_in.filter(|_| !lacks_message);
+        }
     }
 }

@@ -13,7 +13,7 @@ use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
 use crate::worker::parts::unsaved_drops::UnsavedDrops;
-use crate::worker::sessions::drops::DropCause;
+use store::DropCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, evictions, queue_shares};

@@ -16,7 +16,6 @@ use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
-use crate::worker::sessions::open_gaps;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::{Shard, evictions, history_limits};
 
@@ -33,10 +32,7 @@ pub(super) fn save_op(shard: &mut Shard, session: SessionHandle) -> Option<Op> {
     if shard.presence.unreported.contains(&sid) {
         record.detached_at = None;
     }
-    let gap_marks = shard.arrivals.stored_gap_marks(session);
-    if !gap_marks.is_empty() {
-        open_gaps::add_to(&mut record, gap_marks.into_iter());
-    }
+    record.details.gap_marks = shard.arrivals.stored_gap_marks(session);
     Some(Op::SaveSession { sid, epoch: entry.epoch.0, record })
 }
 

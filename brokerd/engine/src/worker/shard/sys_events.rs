@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mqtt::Message;
 
 use crate::worker::parts::presence::sys_events;
-use crate::worker::sessions::end_cause::EndCause;
+use mqtt::session::EndCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::pipeline::{self, Origin};

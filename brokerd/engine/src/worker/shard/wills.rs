@@ -301,7 +301,7 @@ impl Shard {
         if last.event_of().is_some() {
             let Some(event) = ClientEvent::from_json(last.will.message.payload()) else { return };
             let event = ClientEvent { at: wall_millis(), ..event };
-            let message = self.event_message(event, presence::scope::json_of(&last.will.message), last.epoch, None);
+            let message = self.event_message(event, last.will.message.metadata().client_scope, last.epoch, None);
             if !repeats::complete_broadcast(self, &message, presence::key_of(&message).unwrap_or(0)) {
                 self.publish_event(message, None);
             }

@@ -134,7 +134,7 @@ impl<'a> SessionBuilder<'a> {
             return Err("it belongs to another client");
         }
         let here = self.shard.borrow().shared().clock();
-        let (identity, kept, extras) = records::from_record(record.clone(), clock);
+        let (identity, kept, details) = records::from_record(record.clone(), clock);
         record.detached_at = Some(kept.detached_at.map_or(here.wall, |at| here.to_wall(at)));
         let received: Vec<PacketId> = received.iter().filter_map(|id| PacketId::new(*id)).collect();
         let mut session = Session::restore(self.client_id.clone(), kept, received.iter().copied(), [], clock.now);
@@ -162,7 +162,7 @@ impl<'a> SessionBuilder<'a> {
         };
         let fetched = FetchedSession {
             session,
-            extras,
+            details,
             identity,
             sid,
             epoch: self.epoch,

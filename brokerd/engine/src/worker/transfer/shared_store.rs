@@ -16,7 +16,6 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records::has_ended;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::takeover::claims::{ClaimKind, default_claim};
-use crate::worker::sessions::former_groups;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::{ended_members, gaps, shared_store};
 use crate::worker::transfer::claiming::ActiveClaim;
@@ -292,7 +291,7 @@ impl Workers {
     /// Whether a stored session may have a will, or jobs of a group. Only a node that has the session can end it then.
     #[must_use]
     pub fn may_have_messages_for_others(record: &SessionRecord) -> bool {
-        record.will.is_some() || !former_groups::all_memberships(record).is_empty()
+        record.will.is_some() || !record.memberships().is_empty()
     }
 
     /// Takes over a session of a failed node. Completes when every node routes to it, or when another node owns it.

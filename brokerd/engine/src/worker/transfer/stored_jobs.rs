@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::groups::handovers::UnreadJobs;
-use crate::worker::sessions::former_groups::Membership;
+use store::Membership;
 use crate::worker::shard::ended_members;
 use crate::worker::transfer::resume::{PAGE_BYTES, PAGE_SIZE, await_submitted};
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mqtt::{Tags, Version};
 use brokerd_base::metrics::Counter;
 use brokerd_base::time::Reading;
-use mqtt::Version;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
 use store::{Claim, Op, SessionRecord, Sid, State, Store, StoreError};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
-use crate::worker::sessions::former_groups::{self, Membership};
+use store::Membership;
 use crate::worker::shard::{clean_members, handover};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
@@ -118,7 +118,7 @@ impl Placeholder {
             let next_serial = serials.len() as u32 + 1;
             let shared = NonZeroU32::new(*serials.entry(group).or_insert(next_serial));
             let delivery =
-                Delivery { qos: message.qos, message, retain: false, subscription_ids: Box::default(), shared };
+                Delivery { qos: message.qos, message, retain: false, tags: Tags::default(), shared };
             entries.push(records::to_entry(delivery, || clock));
         }
         let record = SessionRecord {
@@ -133,10 +133,11 @@ impl Placeholder {
             next_seq: entries.len() as u64 + 1,
             first_serial: 0,
             serials: serials.len() as u32,
-        };
+details: store::SessionDetails::default(),
+};
         let mut record = record.into_placeholder(clock.wall, platform::random());
         let groups: Vec<_> = serials.into_iter().map(|(group, serial)| Membership { group, serial }).collect();
-        former_groups::add_to(&mut record, &groups);
+        record.details.former_groups = groups;
         Self { record, entries, written: 0, claim: None, lacks_replica: false }
     }
 

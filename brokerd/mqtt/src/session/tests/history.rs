@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
+use crate::{Tags, Message, Qos, Time, Version};
 use crate::session::{Change, Delivery, Outputs, Priorities, Session, SessionLimits, Tally};
-use crate::{Message, Qos, Time, Version};
 
 fn history(max_bytes: u64) -> Session {
     let mut session = Session::new("h".into(), Version::V5, 1, Time(0));
@@ -14,8 +14,8 @@ fn history(max_bytes: u64) -> Session {
 fn record(session: &mut Session, topic: &str, number: u64, now: u64) -> Outputs {
     let mut message = Message::new(topic, &[], &vec![0; 1024 - Message::OVERHEAD - topic.len()]);
     (message.id.sequence, message.expires_at) = (number, Some(Time(now + 1)));
-    let (message, subscription_ids) = (Arc::new(message), Box::default());
-    let delivery = Delivery { message, qos: Qos::AtMostOnce, retain: false, subscription_ids, shared: None };
+    let (message, tags) = (Arc::new(message), Tags::default());
+    let delivery = Delivery { message, qos: Qos::AtMostOnce, retain: false, tags, shared: None };
     let (mut limits, mut out) = (SessionLimits::default(), Outputs::default());
     limits.queue.priorities = Priorities::new([("high".into(), 9)], false);
     session.deliver(&delivery, &limits, Time(now), &mut out);

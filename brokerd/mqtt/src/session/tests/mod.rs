@@ -25,9 +25,9 @@ mod wire;
 
 use std::sync::Arc;
 
+use crate::{Tags, Qos, Time};
 use super::*;
 use crate::codec::{Limits, Violation};
-use crate::{Qos, Time};
 use packets::Connect;
 
 fn server() -> ServerLimits {
@@ -182,8 +182,8 @@ impl SessionFixture {
     fn deliver_shared(&mut self, qos: Qos, mut message: Message, serial: u32) -> &mut Self {
         message.qos = qos;
         let shared = std::num::NonZeroU32::new(serial);
-        let subscription_ids = Box::default();
-        let delivery = Delivery { message: Arc::new(message), qos, retain: false, subscription_ids, shared };
+        let tags = Tags::default();
+        let delivery = Delivery { message: Arc::new(message), qos, retain: false, tags, shared };
         self.session.deliver(&delivery, &self.limits, self.now, &mut self.out);
         self
     }

@@ -14,7 +14,6 @@ use brokerd_config::stored::DELETION_PREFIX;
 use brokerd_connectors::Bridges;
 use brokerd_engine::worker::{Sweep, TenantFindings, TenantSweep, Workers};
 use mqtt::Message;
-use mqtt::publisher::tenant_of;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
@@ -175,7 +174,7 @@ impl Sweeps {
         for (name, ..) in self.bridges.states() {
             let (tenant, roots) = (tenant.to_owned(), roots.clone());
             let owns = move |message: &Message, topic: &str| {
-                tenant_of(message) == tenant || roots.tenant_of(topic) == Some(&*tenant)
+                message.tenant() == tenant || roots.tenant_of(topic) == Some(&*tenant)
             };
             let dropping =
                 self.bridges.order(&name, |machine| machine.drop_letters(owns).ok_or("they are not loaded yet"));

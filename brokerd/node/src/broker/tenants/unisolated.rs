@@ -11,8 +11,7 @@ use brokerd_admin::grpc::Asker;
 use brokerd_config::{
     DEFAULT_MOUNTPOINT, Listener, ListenerScope, Listeners, SEPARATE_CLIENT_IDS, Setting, TenantRoots, Tenants,
 };
-use brokerd_engine::worker::{is_rule_output, session_owner};
-use mqtt::publisher::tenant_of;
+use brokerd_engine::worker::session_owner;
 use store::archive::{ArchiveError, ClientData, client_data};
 use store::{Delayed, Retained, SessionRecord, Store, StoreError, successor_id};
 
@@ -68,8 +67,8 @@ impl<'a> OpenChoices<'a> {
     }
 
     fn add_retained(&mut self, retained: &Retained) {
-        let Some(message) = retained.message.as_ref().filter(|message| !is_rule_output(message)) else { return };
-        let tenant = tenant_of(message);
+        let Some(message) = retained.message.as_ref().filter(|message| !message.metadata().is_rule_output) else { return };
+        let tenant = message.tenant();
         if !tenant.is_empty() && self.roots.tenant_of(&retained.topic) != Some(tenant) {
             self.add_mountpoints(|scope| scope.serves(tenant));
         }

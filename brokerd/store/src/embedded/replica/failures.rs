@@ -12,9 +12,9 @@ use crate::embedded::memory::Memory;
 #[test]
 fn stale_cursor_is_ignored_after_restart() {
     let copies = Outgoing::default();
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     let earlier = copies.cursor().unwrap();
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     copies.add_sync_rows(&earlier, b"rows".into(), None);
     assert!(copies.cursor().is_some_and(|cursor| cursor.table == 0 && cursor.after.is_none()));
 }
@@ -54,7 +54,7 @@ fn suspension_fails_pending_replies() {
         let replies = replies.clone();
         copies.when_replicated(Box::new(move |is_copied| replies.lock().push(is_copied)), || is_local);
     };
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     copies.add_sync_rows(&copies.cursor().unwrap(), b"rows".into(), None);
     ask(false);
     assert!(replies.lock().is_empty());

@@ -7,7 +7,7 @@ mod held;
 mod moved;
 mod outgoing;
 mod replicated;
-pub(super) mod rows;
+pub(crate) mod rows;
 pub(crate) mod set_aside;
 #[cfg(test)]
 pub(super) mod tests;

@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicBool};
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::legacy::Form;
 
 const MAX_CHUNK_SIZE: usize = 1 << 20;
 /// The committer pauses while more bytes than this are buffered.
@@ -63,6 +65,8 @@ enum Phase {
 #[derive(Default)]
 struct State {
     phase: Phase,
+    /// What the replica node can read.
+    form: Form,
     /// Counts the initial syncs that were started.
     generation: u64,
     /// Groups of rows that precede `rows`. The replica writes each in a commit of its own.
@@ -111,14 +115,14 @@ impl std::fmt::Debug for Outgoing {
 
 impl Outgoing {
     /// Starts the initial sync of a new replica. Releases the replies that wait for the previous replica.
-    pub fn start(&self) {
-        self.reset(true);
+    pub fn start(&self, form: Form) {
+        self.reset(Some(form));
         self.wake();
     }
 
     /// Stops replication, and releases all waiting replies.
     pub fn stop(&self) {
-        self.reset(false);
+        self.reset(None);
     }
 
     /// Suspends waiting for the replica while the node has no quorum. Changes that need the replica then get an error,
@@ -166,14 +170,15 @@ impl Outgoing {
         self.commits.store(commits, Relaxed);
     }
 
-    fn reset(&self, is_on: bool) {
+    fn reset(&self, form: Option<Form>) {
+        let (is_on, form) = (form.is_some(), form.unwrap_or_default());
         let _replying = self.reply_lock.lock();
         let waiting = {
             let mut state = self.state.lock();
             let generation = state.generation + 1;
             let phase = if is_on { Phase::Reading(Cursor { generation, ..Cursor::default() }) } else { Phase::Off };
             self.is_on.store(is_on, Relaxed);
-            std::mem::replace(&mut *state, State { phase, generation, ..State::default() }).waiting
+            std::mem::replace(&mut *state, State { phase, form, generation, ..State::default() }).waiting
         };
         self.drained.notify_one();
         waiting.into_iter().for_each(|(_, reply)| reply(true));
@@ -327,16 +332,18 @@ impl State {
         matches!(self.phase, Phase::Reading(_)) && self.bytes() < READ_AHEAD
     }
 
-    fn write(&mut self, mut rows: Vec<u8>) {
+    fn write(&mut self, rows: Vec<u8>) {
         if matches!(self.phase, Phase::Off) {
             return;
         }
+        let mut rows = self.form.rows_to_send(rows);
         self.written += rows.len() as u64;
         if self.rows.is_empty() { self.rows = rows } else { self.rows.append(&mut rows) }
     }
 
     fn write_alone(&mut self, rows: Bytes) {
         if !matches!(self.phase, Phase::Off) {
+            let rows = self.form.rows_to_send(rows);
             self.written += rows.len() as u64;
             let earlier = std::mem::take(&mut self.rows).into();
             self.groups.extend([earlier, rows].into_iter().filter(|group: &Bytes| !group.is_empty()));

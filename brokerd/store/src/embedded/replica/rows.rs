@@ -23,11 +23,11 @@ const REMOVED: u32 = u32::MAX;
 /// The table, and the lengths of key and value.
 const HEADER_LEN: usize = 9;
 
-pub(in crate::embedded) struct Row<'a> {
-    pub(in crate::embedded) table: Table,
-    pub(in crate::embedded) key: &'a [u8],
+pub(crate) struct Row<'a> {
+    pub(crate) table: Table,
+    pub(crate) key: &'a [u8],
     /// `None` if the row was removed.
-    pub(in crate::embedded) value: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
 }
 
 impl Row<'_> {
@@ -71,7 +71,7 @@ pub(super) fn is_replicated(table: Table, key: &[u8]) -> bool {
     is_table_replicated(table) && *key != [BATCH]
 }
 
-pub(in crate::embedded) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
+pub(crate) fn write(rows: &mut Vec<u8>, table: Table, key: &[u8], value: Option<&[u8]>) {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(REMOVED - 1);
     let mut header = [table as u8; 9];
     header[1..5].copy_from_slice(&length(key).to_be_bytes());
@@ -143,7 +143,7 @@ pub(super) fn read_number<E: Engine>(engine: &E, tag: u8) -> Result<Option<u64>,
 
 /// The next row, or `None` at the end.
 #[inline]
-pub(in crate::embedded) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeError> {
+pub(crate) fn read<'a>(rows: &mut Reader<'a>) -> Result<Option<Row<'a>>, DecodeError> {
     if rows.is_at_end() {
         return Ok(None);
     }

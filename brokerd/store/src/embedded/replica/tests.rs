@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use mqtt::{Message, MessageId, Qos};
+use mqtt::{Tags, Message, MessageId, Qos};
 
 use super::held::{ChunkAck, Replica, ReplicaStore};
 use super::outgoing::{Outgoing, Progress, RowChunk};
@@ -51,7 +51,7 @@ fn claim(store: &Embedded<ReplicatingEngine<Memory>>, client: u64) -> Sid {
 fn enqueue(sid: Sid, seq: u64, size: usize) -> Op {
     let body = Body::Inline(Arc::new(Message::new("a", &[], &vec![b'x'; size])));
     let qos = Qos::AtLeastOnce;
-    let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
+    let entry = Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 
@@ -96,7 +96,7 @@ async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn
         for step in 0..300 {
             match random.below(10) {
                 0 if step < 100 => {
-                    copies.start();
+                    copies.start(crate::legacy::Form::Typed);
                     held = empty();
                 }
                 1 if step % 8 == 0 => drop(store.insert_new(&large_sessions(random.below(9)..26)).unwrap()),
@@ -138,7 +138,7 @@ async fn assert_converges<E: Engine>(seeds: std::ops::Range<u64>, empty: impl Fn
             }
         }
         if copies.progress() == Progress::None {
-            copies.start();
+            copies.start(crate::legacy::Form::Typed);
             held = empty();
         }
         loop {
@@ -188,7 +188,7 @@ async fn replies_wait_for_the_replica() {
     let sid = claim(&store, 1);
     reply(0);
     assert_eq!(replies.load(Relaxed), 1, "there is no copy");
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     reply(1);
     while store.maintain_some().unwrap() {}
     assert_eq!(replies.load(Relaxed), 2, "it is not whole yet");
@@ -220,7 +220,7 @@ fn gap_and_malformed_rows_are_refused() {
 async fn inserted_sessions_share_no_chunk_with_other_commits() {
     let copies = Arc::<Outgoing>::default();
     let store = store(&copies);
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     claim(&store, 1);
     store.insert_new(&large_sessions(0..3)).unwrap();
     while store.maintain_some().unwrap() {}
@@ -257,7 +257,7 @@ async fn failed_ingestion_leaves_no_sessions_in_the_replica() {
     let disk = Disk::open(&DiskSettings { reserve: 0, ..DiskSettings::new(directory.path().into()) }).unwrap();
     let store = Embedded::new(ReplicatingEngine::new(disk, copies.clone()), DISK_CAPS, MemIndex::default());
     let held = Replica::open(Memory::default(), "replica".into(), false).unwrap();
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     std::fs::remove_dir_all(directory.path().join("keyspaces")).unwrap();
     store.insert_new(&large_sessions(0..22)).unwrap_err();
     while let Some(chunk) = next_chunk(&copies).await {
@@ -269,7 +269,7 @@ async fn failed_ingestion_leaves_no_sessions_in_the_replica() {
 #[tokio::test]
 async fn closed_stream_does_not_block_the_committer() {
     let copies = Outgoing::default();
-    copies.start();
+    copies.start(crate::legacy::Form::Typed);
     copies.write_alone(vec![0; 9 << 20].into());
     let mut waiting = std::pin::pin!(copies.wait_for_capacity());
     assert_eq!(poll_once(&mut waiting).await, None);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Message, PacketId, Qos, Version};
+use mqtt::{Tags, Message, PacketId, Qos, Version};
 use parking_lot::Mutex;
 use store::contract::redis::Server;
 use store::{
@@ -44,7 +44,7 @@ fn delayed() -> Delayed {
 pub(crate) fn enqueue(sid: Sid, seq: u64) -> Op {
     let body = Body::Inline(Arc::new(Message::new("a", &[], &seq.to_be_bytes())));
     let qos = Qos::AtLeastOnce;
-    let entry = Entry { qos, retain: false, subscription_ids: Box::default(), shared: None, expires_at: None, body };
+    let entry = Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 
@@ -208,7 +208,8 @@ async fn full_redis_refuses_only_additions() {
         next_seq: 3,
         first_serial: 0,
         serials: 0,
-    };
+details: store::SessionDetails::default(),
+};
     let packet_id = PacketId::MIN;
     let mixed = [
         enqueue(one, 3),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqtt::{Message, PacketId, Qos};
+use mqtt::{Tags, Message, PacketId, Qos};
 use store::{Body, Entry};
 
 use super::*;
@@ -16,8 +16,8 @@ type Queue = BTreeMap<u64, Option<PacketId>>;
 
 fn enqueue(seq: u64) -> Op {
     let body = Body::Inline(Arc::new(Message::new("t", &[], b"x")));
-    let (qos, subscription_ids) = (Qos::AtLeastOnce, Box::default());
-    let entry = Entry { qos, retain: false, subscription_ids, shared: None, expires_at: None, body };
+    let (qos, tags) = (Qos::AtLeastOnce, Tags::default());
+    let entry = Entry { qos, retain: false, tags, shared: None, expires_at: None, body };
     Op::Enqueue { sid: SID, epoch: 1, seq, entry }
 }
 

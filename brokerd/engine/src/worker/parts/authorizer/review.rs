@@ -212,7 +212,7 @@ impl Authorizer {
         }
         let result = entry.session.will().map(|will| &will.message).map_or(RecheckVerdict::Allow, |will| {
             // The will of a restored session has the attributes that the session lacks.
-            let stored = will.has_publisher().then(|| self.policy.detach_login(&entry.identity, &mut will.clone()));
+            let stored = will.has_metadata().then(|| self.policy.detach_login(&entry.identity, &mut will.clone()));
             let check = entry.access_check(Action::Publish(will.topic()), will.qos, will.retain);
             let check = Check { identity: stored.as_ref().unwrap_or(&entry.identity), ..check };
             self.policy.recheck(&check, cached_answers(entry, offline, now))

@@ -147,7 +147,7 @@ pub(crate) fn share_text(tenant: &str, keys: &str) -> String {
 
 pub(crate) fn retained_limit(retained: &Retained, message: &mqtt::Message) -> String {
     let (limits, counts, size) = (retained.limits(), retained.counts(), message.heap_size());
-    let tenant = mqtt::publisher::tenant_of(message);
+    let tenant = message.tenant();
     if !tenant.is_empty() && counts.messages < limits.max_messages && counts.bytes + size <= limits.max_bytes {
         return share_text(tenant, "`persistence.max_retained` or `persistence.max_retained_bytes`");
     }

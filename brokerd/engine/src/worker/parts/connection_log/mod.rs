@@ -18,7 +18,7 @@ use platform::hash::QualityState;
 use self::table::{Event, Table};
 use crate::listener::{Connected, Listener};
 use crate::worker::parts::client_log::{ClientInfo, close_reason};
-use crate::worker::sessions::end_cause::EndCause;
+use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 

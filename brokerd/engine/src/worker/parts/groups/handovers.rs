@@ -10,7 +10,7 @@ use mqtt::{MessageId, Qos, Time};
 use crate::worker::parts::groups::job_copies::SafeJobs;
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::reassignments::ReassignmentId;
-use crate::worker::sessions::former_groups::Membership;
+use store::Membership;
 
 /// Milliseconds until a refused job is sent again. The delay doubles, because each attempt may cause a duplicate.
 const FIRST_RETRY_DELAY: u64 = 250;

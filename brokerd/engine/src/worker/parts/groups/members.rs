@@ -12,10 +12,9 @@ use store::SessionRecord;
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
-use crate::worker::sessions::former_groups::Membership;
+use store::Membership;
 use crate::worker::sessions::side_lists::SideLists;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::sessions::user_stamp;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
 const MAX_IDLE_CHECKS: u8 = 5;
@@ -109,7 +108,7 @@ impl GroupMembers {
     pub(crate) fn record_of(&self, entry: &Entry, slot: Slot, policy: &Policy, clock: Reading) -> SessionRecord {
         let session = entry.handle(slot);
         let mut record = records::to_record(entry, self.former.of(session), self.unsent.of(session), clock);
-        user_stamp::add_to(&mut record, policy.user_stamp(&entry.identity));
+        record.details.user_stamp = policy.user_stamp(&entry.identity);
         record
     }
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use store::{Op, SessionRecord, Sid};
 
-use crate::worker::sessions::former_groups::{self, Membership};
+use store::Membership;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReassignmentId {
@@ -72,7 +72,7 @@ impl Reassignments {
         let mut groups: Vec<Membership> = self.groups_of(sid).cloned().collect();
         groups.sort_unstable_by_key(|it| it.serial);
         groups.dedup();
-        former_groups::add_to(&mut placeholder, &groups);
+        placeholder.details.former_groups = groups;
         let mut kept: Vec<u64> = self.open.range(ids_of(sid)).flat_map(|(_, it)| it.seqs.iter().copied()).collect();
         kept.push(placeholder.next_seq);
         kept.sort_unstable();

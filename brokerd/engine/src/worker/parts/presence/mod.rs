@@ -18,7 +18,7 @@ use mqtt::{Message, MessageId, Qos};
 
 use crate::worker::parts::client_log::close_reason;
 use crate::worker::parts::presence::order::EventOrder;
-use crate::worker::sessions::end_cause::EndCause;
+use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 
 /// Seconds in which a client of a failed node can reconnect without causing a `disconnected` event.

@@ -4,7 +4,7 @@ use brokerd_base::time::wall_millis;
 use mqtt::Message;
 use serde_json::json;
 
-use crate::worker::sessions::end_cause::EndCause;
+use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 
 /// `end` is `None` for `connected`. The client must still have its connection.

@@ -65,13 +65,13 @@ fn starting_node_transfers_session_without_will() {
         shard.wakeup.timers_started = false;
         let clock = shard.shared.clock();
         let record = store::SessionRecord { detached_at: Some(clock.wall), ..super::moving::session("panel") };
-        let (identity, mut kept, extras) = records::from_record(record, clock);
+        let (identity, mut kept, details) = records::from_record(record, clock);
         kept.will = Some(Will { message: Message::new("t", &[], b"offline"), delay: 0, expiry: None });
         let session = Session::restore("panel".into(), kept, [], [], clock.now);
         shard.insert_offline(
             session,
             identity,
-            extras,
+            details,
             None,
             (Epoch(1), crate::worker::sessions::entry::MoveState::Settled),
             clock.wall,

@@ -1,5 +1,6 @@
 //! Revoked permissions, and the messages that are already queued for the affected clients.
 
+use mqtt::Tags;
 use brokerd_base::metrics::Counter;
 use mqtt::packet::Subscription;
 use mqtt::session::Delivery;
@@ -82,8 +83,8 @@ fn merge_waits_for_the_permission_of_a_new_subscription() {
     let mut client = node.client(Connect { client_id: "device", ..Connect::persistent(V5) });
     let merge_secret = |shard: &mut Shard, slot| {
         let message = Arc::new(mqtt::Message::new("secret", &[], b"s"));
-        let subscription_ids = Box::default();
-        let delivery = Delivery { message: message.clone(), qos: Q1, retain: false, subscription_ids, shared: None };
+        let tags = Tags::default();
+        let delivery = Delivery { message: message.clone(), qos: Q1, retain: false, tags, shared: None };
         let entry = records::to_entry(delivery, || shard.shared.clock());
         superseded::merge(shard, slot, vec![Stored { seq: 7, entry, message }])
     };

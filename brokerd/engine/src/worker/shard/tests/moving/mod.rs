@@ -4,11 +4,11 @@ mod late;
 mod leaving;
 mod overlap;
 
+use mqtt::{Tags, Message, MessageId};
 use brokerd_base::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, MovingMessage, MovingPage, Refusal};
 use mqtt::message::SharedMessage;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
-use mqtt::{Message, MessageId};
 use parking_lot::Mutex;
 use store::{Body, Entry, SessionRecord, Settings, Store};
 
@@ -143,8 +143,8 @@ fn message_to(topic: &str, sequence: u64, text: &str) -> SharedMessage {
 }
 
 fn entry(message: SharedMessage) -> Entry {
-    let (subscription_ids, body) = (Box::default(), Body::Inline(message));
-    Entry { qos: Q1, retain: false, subscription_ids, shared: None, expires_at: None, body }
+    let (tags, body) = (Tags::default(), Body::Inline(message));
+    Entry { qos: Q1, retain: false, tags, shared: None, expires_at: None, body }
 }
 
 fn moving_message(message: SharedMessage) -> MovingMessage {
@@ -167,7 +167,8 @@ pub(super) fn session(client_id: &str) -> SessionRecord {
         next_seq: 1,
         first_serial: 0,
         serials: 0,
-    }
+details: store::SessionDetails::default(),
+}
 }
 
 fn subscribed(client_id: &str) -> SessionRecord {

@@ -1,10 +1,11 @@
 //! Why a connection has ended, in one word. The words are those of EMQX.
 
-use mqtt::ReasonCode;
-use mqtt::session::Closing;
+use super::Closing;
+use crate::ReasonCode;
 
 /// Sessions store the numbers, so only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`CAUSES` describes them")]
 pub enum EndCause {
     Normal = 1,
     WithWill,
@@ -50,7 +51,8 @@ const CAUSES: [(EndCause, &str, &str); 16] = [
 
 impl EndCause {
     /// `is_discarding` means that a clean start closes the earlier connection of its client.
-    pub(crate) const fn of(closing: Closing, is_discarding: bool) -> Self {
+    #[must_use]
+    pub const fn of(closing: Closing, is_discarding: bool) -> Self {
         match closing {
             Closing::Normal => Self::Normal,
             Closing::WithWill => Self::WithWill,
@@ -71,10 +73,13 @@ impl EndCause {
         }
     }
 
-    pub(super) fn from_number(number: u32) -> Option<Self> {
+    /// The inverse of `as u8`.
+    #[must_use]
+    pub fn from_number(number: u32) -> Option<Self> {
         CAUSES.get(number.checked_sub(1)? as usize).map(|(cause, ..)| *cause)
     }
 
+    /// For programs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         CAUSES[self as usize - 1].1

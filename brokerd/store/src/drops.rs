@@ -7,7 +7,7 @@ const MAX_TOPIC_BYTES: usize = 200;
 
 /// Sessions store the numbers, so only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DropCause {
+pub enum DropCause {
     QueueFull,
     Qos0,
     TooLarge,
@@ -34,19 +34,18 @@ impl From<DropReason> for DropCause {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drops {
-    pub(super) counts: [u64; NAMES.len()],
+    /// In the order of [`DropCause`].
+    pub counts: [u64; NAMES.len()],
     /// Milliseconds since 1970.
     pub last_at: u64,
     /// The last topic that is known since the last purge, or empty.
     pub last_topic: String,
     /// Whether that is the topic of the newer message which has taken the place of the dropped one.
     pub is_topic_of_newer: bool,
-    /// Whether the session waits for its record to be written.
-    pub(super) is_unsaved: bool,
 }
 
 impl Drops {
-    pub(crate) fn add(&mut self, cause: DropCause, count: u64, topic: Option<&str>, now: u64) {
+    pub fn add(&mut self, cause: DropCause, count: u64, topic: Option<&str>, now: u64) {
         self.counts[cause as usize] += count;
         self.last_at = now;
         if let Some(topic) = topic {
@@ -59,7 +58,7 @@ impl Drops {
         }
     }
 
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 
