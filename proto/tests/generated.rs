@@ -16,15 +16,25 @@ fn sources(directory: &Path) -> BTreeMap<String, String> {
 /// Uses `protox`, which is written in Rust, so that `protoc` need not be installed.
 fn generate(into: &Path) {
     let definitions = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let names = ["admin.proto", "claims.proto", "identities.proto", "otlp.proto", "peer.proto"];
-    let files = names.map(|name| definitions.join(name));
-    let compiled = protox::compile(files, [definitions]).unwrap();
+    let compile = |names: &[&str]| protox::compile(names.iter().map(|name| definitions.join(name)), [&definitions]).unwrap();
+    // This also writes the files of its imports, without their types. The next step replaces them.
     tonic_prost_build::configure()
         .bytes(".brokerd.peer")
-        .skip_debug([".brokerd.peer.v1.TicketKey", ".brokerd.identities.v1.Credential"])
+        .skip_debug([".brokerd.peer.v1.TicketKey"])
+        .boxed(".brokerd.peer.v1.RequestBody.call.admin")
+        .boxed(".brokerd.peer.v1.RequestBody.call.query")
+        .extern_path(".brokerd.admin.v1", "crate::admin")
+        .extern_path(".brokerd.claims.v1", "crate::claims")
+        .extern_path(".brokerd.identities.v1", "crate::identities")
+        .out_dir(into)
+        .compile_fds(compile(&["peer.proto"]))
+        .unwrap();
+    tonic_prost_build::configure()
+        .btree_map(".brokerd.claims")
+        .skip_debug([".brokerd.identities.v1.Credential"])
         .enum_attribute(".brokerd.identities.v1.Credential", "#[derive(Debug)]")
         .out_dir(into)
-        .compile_fds(compiled)
+        .compile_fds(compile(&["admin.proto", "claims.proto", "identities.proto", "otlp.proto"]))
         .unwrap();
 }
 

@@ -92,6 +92,8 @@ pub struct Contact {
     pub has_ended: bool,
     /// Whether it has replicas. `None` until it has reported that.
     pub replicates: Option<bool>,
+    /// The form of the records that it reads.
+    pub form: brokerd_base::legacy::Form,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -147,13 +149,16 @@ pub enum AskError {
     NotUp(String),
     #[error("`{0}` did not answer in time")]
     Silent(String),
+    /// The member has done nothing.
+    #[error("`{0}` cannot answer this request")]
+    Declined(String),
     /// The request was not sent.
     #[error("the request is too long for the link to `{0}`")]
     TooLong(String),
 }
 
-/// Answers requests from the management APIs of other nodes. Requests and answers are bytes.
+/// Answers some of the calls of other nodes.
 pub trait RequestHandler: Send + Sync {
-    /// Never fails: the answer itself reports failures.
-    fn answer(&self, question: bytes::Bytes) -> brokerd_base::registry::Boxed<'_, bytes::Bytes>;
+    /// The encoded answer that the call names. `None` declines the call, and promises that nothing was done.
+    fn answer(&self, call: proto::peer::Call) -> brokerd_base::registry::Boxed<'_, Option<bytes::Bytes>>;
 }

@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
+use prost::Message;
+use proto::peer::Call;
 use brokerd_base::registry::{Candidate, Epoch};
 
 use super::client_filter::{self, ClientFilter};
 use super::node::Handoff;
 use super::pipeline::pipelined;
 use super::view::{Member, View};
-use super::wire::{self, DuplicateCheck, Session};
+use super::wire;
+use proto::peer::DuplicateCheck;
+use proto::peer::duplicate_check::Session;
 
 /// The most sessions in one request, and the most bytes of their client ids.
 const PAGE_SESSIONS: usize = 4096;
@@ -37,11 +41,11 @@ impl Handoff {
                 bytes += candidate.client_id.len();
                 page.sessions.push(to_wire(&candidate));
             }
-            (!page.sessions.is_empty()).then(|| wire::encode_protobuf(wire::DUPLICATE_CHECK, &page))
+            (!page.sessions.is_empty()).then(|| Call::DuplicateCheck(page))
         });
         let contest = |request| async {
             for answer in self.request_members(view, |name| name != own.name, request).await? {
-                let losers = wire::read_protobuf::<DuplicateCheck>(wire::DUPLICATE_CHECK, &answer)?.sessions;
+                let losers = DuplicateCheck::decode(answer).ok()?.sessions;
                 if !losers.is_empty() {
                     host.concede(losers.into_iter().map(from_wire).collect(), view.is_merge).await;
                 }
@@ -63,10 +67,10 @@ impl Handoff {
 
     /// Removes most sessions that no other member has. Removes none if a member does not answer.
     async fn exclude_unique(self: &Arc<Self>, view: &View, candidates: &mut Vec<Candidate>) -> Option<()> {
-        let request = wire::encode_protobuf(wire::CLIENTS, &view.round);
+        let request = Call::ClientFilter(view.round);
         let answers = self.request_members(view, |name| name != self.name(), request).await?;
         let filters: Vec<ClientFilter> =
-            answers.iter().map(|answer| wire::read_protobuf(wire::CLIENTS, answer)).collect::<Option<_>>()?;
+            answers.into_iter().map(|answer| ClientFilter::decode(answer).ok()).collect::<Option<_>>()?;
         candidates.retain(|candidate| {
             let hash = client_filter::hash(&candidate.client_id);
             filters.iter().any(|filter| filter.may_contain(hash))

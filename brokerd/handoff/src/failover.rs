@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use proto::peer::Call;
 use bytes::Bytes;
 use store::{Label, Note, Op};
 use tokio::task::JoinSet;
@@ -103,7 +104,7 @@ impl Handoff {
         self: &Arc<Self>,
         view: &View,
         is_asked: impl Fn(&str) -> bool,
-        request: Bytes,
+        request: Call,
     ) -> Option<Vec<Bytes>> {
         let (answers, is_complete) = self.ask_members(view, is_asked, request).await;
         if is_complete {
@@ -117,7 +118,7 @@ impl Handoff {
         self: &Arc<Self>,
         view: &View,
         is_asked: impl Fn(&str) -> bool,
-        request: Bytes,
+        request: Call,
     ) -> (Vec<Bytes>, bool) {
         let mut asked = JoinSet::new();
         for member in view.members.iter().filter(|member| is_asked(&member.name)) {
@@ -133,8 +134,8 @@ impl Handoff {
         let mut silent = Vec::new();
         for (answer, node) in asked.join_all().await {
             match answer {
-                Some(answer) if !answer.is_empty() => answers.push(answer),
-                _ => silent.push(node),
+                Some(answer) => answers.push(answer),
+                None => silent.push(node),
             }
         }
         let is_complete = silent.is_empty();

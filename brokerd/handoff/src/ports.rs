@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::alarms::Board;
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{Boxed, Candidate, Replayed, Service};
@@ -60,7 +61,7 @@ pub trait Network: Send + Sync {
     /// Whether this node is in sync with all nodes that it has found, or has stopped waiting for that.
     fn is_ready(&self) -> bool;
     fn misses_member(&self) -> bool;
-    fn ask<'a>(&'a self, node: &'a str, request: Bytes, deadline: Duration) -> Boxed<'a, Option<Bytes>>;
+    fn ask<'a>(&'a self, node: &'a str, request: Call, deadline: Duration) -> Boxed<'a, Option<Bytes>>;
     fn set_service(&self, service: Service);
     fn set_members(&self, members: &[Member], former: &[Former]);
     fn set_offline(&self, nodes: Vec<String>);
@@ -97,6 +98,8 @@ pub struct Contact {
     pub ip: IpAddr,
     /// Whether it has replicas. `None` until it has reported that.
     pub replicates: Option<bool>,
+    /// The form of the records that it reads.
+    pub form: brokerd_base::legacy::Form,
 }
 
 pub struct Parts {

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use proto::peer::Call;
 use brokerd_base::registry::{Audience, Replayed, group_hash, is_sent_once};
 use mqtt::MessageId;
 use store::Groups;
@@ -11,7 +12,9 @@ use store::Groups;
 use super::in_doubt::InDoubt;
 use super::node::Handoff;
 use super::view::View;
-use super::wire::{self, Message, Replay};
+use super::wire;
+use proto::peer::replay::Message;
+use proto::peer::Replay;
 
 /// The limits of a request. A larger message gets its own request.
 const PAGE_MESSAGES: usize = 1024;
@@ -83,11 +86,11 @@ impl Handoff {
             store::encode_message(&replayed.message, &mut message);
             let expires_in = replayed.message.expires_at.map(|at| at.since(now));
             let Replayed { publisher, retained_at, audience, .. } = *replayed;
-            Message { message, expires_in, publisher, retained_at, audience: audience as u32 }
+            Message { message: message.into(), expires_in, publisher, retained_at, audience: audience as u32 }
         };
         let messages = page.iter().map(encode).collect();
-        let request = wire::encode_protobuf(wire::REPLAY, &Replay { round: view.round, messages });
-        let may_repeat = request.len() <= MAX_REPEATED_BYTES || view.members.len() == 1;
+        let request = Call::Replay(Replay { round: view.round, messages });
+        let may_repeat = request.encoded_len() <= MAX_REPEATED_BYTES || view.members.len() == 1;
         // The held queues can be long, and only the importer has sessions for them.
         let failed = view.simple_failover_store().filter(|_| page.iter().all(InDoubt::is_only_for_recovered));
         let importer = failed.and_then(|store| store.importer.as_deref());
@@ -99,7 +102,7 @@ impl Handoff {
         self.progress.advance();
         let mut served = BTreeSet::new();
         for answer in answers {
-            let answer: wire::ReplayResponse = wire::read_protobuf(wire::REPLAY, &answer)?;
+            let answer: wire::ReplayResponse = prost::Message::decode(answer).ok()?;
             is_stored &= !answer.has_failed;
             served.extend(answer.indexes.into_iter().zip(answer.groups));
         }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message;
+use proto::peer::Call;
 use brokerd_base::registry::Service;
 use bytes::Bytes;
 use tokio::task::JoinSet;
@@ -11,35 +13,28 @@ use super::node::{DivergedNode, Handoff, Role, State};
 use super::raft::ViewDecision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{
-    self, Command, ControlRequest, ControlResponse, Step, encode_json, encode_protobuf, read_json, read_protobuf,
-};
+use super::wire::{self, Command, ControlRequest, ControlResponse, Step, encode_json};
 
 impl Handoff {
-    /// Answers another node. The answer is empty if the request is invalid, or if the sender has to try again.
-    pub async fn answer(self: Arc<Self>, request: Bytes) -> Bytes {
-        let answer = async {
-            let kind = *request.first()?;
-            match kind {
-                wire::CONTROL => Some(encode_json(kind, &self.on_control(read_json(kind, &request)?).await)),
-                wire::RAFT => self.on_raft(&request).await,
-                wire::CHUNK => Some(encode_protobuf(kind, &self.on_chunk(read_protobuf(kind, &request)?).await)),
-                wire::DUPLICATE_CHECK => {
-                    Some(encode_protobuf(kind, &self.on_duplicate_check(read_protobuf(kind, &request)?).await?))
-                }
-                wire::CLIENTS => Some(encode_protobuf(kind, &self.on_clients(read_protobuf(kind, &request)?).await?)),
-                wire::FILTERS => Some(encode_protobuf(kind, &self.on_filters(read_protobuf(kind, &request)?)?)),
-                wire::REPLAY => Some(encode_protobuf(kind, &self.on_replay(read_protobuf(kind, &request)?).await?)),
-                _ => None,
-            }
+    /// Answers another node. `None` if the call is invalid, or if the sender has to try again.
+    pub async fn answer(self: Arc<Self>, call: Call) -> Option<Bytes> {
+        let answer = match call {
+            Call::ViewControl(json) => return Some(encode_json(&self.on_control(serde_json::from_slice(&json).ok()?).await)),
+            Call::Raft(json) => return self.on_raft(&json).await,
+            Call::ReplicaChunk(chunk) => self.on_chunk(chunk).await.encode_to_vec(),
+            Call::DuplicateCheck(check) => self.on_duplicate_check(check).await?.encode_to_vec(),
+            Call::ClientFilter(round) => self.on_clients(round).await?.encode_to_vec(),
+            Call::ReplicaFilters(page) => self.on_filters(page)?.encode_to_vec(),
+            Call::Replay(page) => self.on_replay(page).await?.encode_to_vec(),
+            _ => return None,
         };
-        answer.await.unwrap_or_default()
+        Some(answer.into())
     }
 
     /// Sends a request to a node, which may be this one.
-    pub(super) async fn ask(self: Arc<Self>, node: &str, request: Bytes, deadline: Duration) -> Option<Bytes> {
+    pub(super) async fn ask(self: Arc<Self>, node: &str, request: Call, deadline: Duration) -> Option<Bytes> {
         match node == self.name() {
-            true => Some(self.answer(request).await),
+            true => self.answer(request).await,
             false => self.parts.network.ask(node, request, deadline).await,
         }
     }
@@ -82,13 +77,13 @@ impl Handoff {
         enough: impl Fn(&[ControlResponse]) -> bool,
     ) -> Vec<ControlResponse> {
         let control = ControlRequest { view: decision.cloned(), legacy: <_>::default(), is_serving: self.is_serving(), ask };
-        let (request, view) = (encode_json(wire::CONTROL, &control), decision.map(|it| &it.view));
+        let (request, view) = (Call::ViewControl(encode_json(&control)), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
             let (this, request) = (self.clone(), request.clone());
             asked.spawn(brokerd_base::boxed(async move {
                 let answer = this.ask(&node, request, timeouts::REQUEST_TIMEOUT).await?;
-                Some((node, read_json::<ControlResponse>(wire::CONTROL, &answer)?))
+                Some((node, serde_json::from_slice::<ControlResponse>(&answer).ok()?))
             }));
         }
         let mut answers = Vec::new();

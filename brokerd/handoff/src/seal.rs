@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use proto::peer::Call;
 use brokerd_base::registry::{Audience, Service};
 use store::{Groups, Note, Page, ReplicaStore, StoreError};
 use tokio::time::Instant;
@@ -13,7 +14,8 @@ use super::pipeline::pipelined;
 use super::read_ahead::{filters_of, read_replica};
 use super::replay::{first_page, restore_order};
 use super::view::{StoreEntry, View};
-use super::wire::{self, FilterPage, Step};
+use super::wire::{self, Step};
+use proto::peer::FilterPage;
 
 /// The sessions that are read at a time, and the bytes of filters in a request.
 const PAGE_SESSIONS: usize = 4096;
@@ -99,7 +101,7 @@ impl Handoff {
     }
 
     async fn send_page(self: &Arc<Self>, view: &View, filters: Vec<String>, is_last: bool) -> Option<()> {
-        let page = wire::encode_protobuf(wire::FILTERS, &FilterPage { round: view.round, filters, is_last });
+        let page = Call::ReplicaFilters(FilterPage { round: view.round, filters, is_last });
         self.request_members(view, |_| true, page).await.map(drop)
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use store::legacy::Form;
 use store::RowChunk;
 use tokio::time::{Instant, sleep, timeout};
@@ -12,7 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::node::{Handoff, Replication, Role, State};
 use super::timeouts;
 use super::view::{Member, Replica, View, new_id};
-use super::wire::{self, ChunkRequest, ChunkResponse};
+use super::wire::{self, ChunkResponse};
+use proto::peer::ChunkRequest;
 
 /// Why a replica is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +51,8 @@ impl Handoff {
             let id = new_id(&own.name, own.generation, format_args!("replica/{count}"));
             let replica = Replica { node: target.name.clone(), id };
             tracing::info!(holder = target.name, "copying the sessions of this node to their replica");
-            self.outgoing.start(Form::Typed);
+            let contact = self.parts.network.contacts().into_iter().find(|contact| contact.name == target.name);
+            self.outgoing.start(contact.map_or(Form::Legacy, |contact| contact.form));
             self.state.lock().is_copying = !unfit.contains_key(&target.name);
             if !unfit.contains_key(&target.name) {
                 self.outgoing.explain(format!("the replica is being sent to `{}`", target.name));
@@ -131,13 +134,13 @@ impl Handoff {
         let wall = self.parts.time.read().wall;
         let Member { store, generation, .. } = *own;
         let request = ChunkRequest { store, replica: replica.id, generation, at, rows, ends, is_whole, wall };
-        let request = wire::encode_protobuf(wire::CHUNK, &request);
+        let request = Call::ReplicaChunk(request);
         let limit = if at == 0 { self.parts.timeouts.first_chunk() } else { self.parts.timeouts.chunk() };
         let mut ignored_for = Duration::ZERO;
         loop {
             let sent_at = Instant::now();
             let answer = self.parts.network.ask(&replica.node, request.clone(), timeouts::REQUEST_TIMEOUT).await;
-            match answer.and_then(|answer| wire::read_protobuf(wire::CHUNK, &answer)) {
+            match answer.and_then(|answer| prost::Message::decode(answer).ok()) {
                 Some(ChunkResponse { up_to: Some(up_to), .. }) => return Ok(up_to),
                 Some(ChunkResponse { has_failed: true, .. }) => return Err(DropReason::Failed),
                 Some(ChunkResponse { is_missing: true, .. }) => return Err(DropReason::Replaced),

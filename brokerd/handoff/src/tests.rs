@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use proto::peer::Call;
 use store::legacy::Form;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Candidate, Epoch, Replayed, Service, outbox_id};
@@ -151,8 +152,8 @@ impl Network for Calls {
     fn misses_member(&self) -> bool {
         false
     }
-    fn ask<'a>(&'a self, _: &'a str, request: Bytes, _: Duration) -> Boxed<'a, Option<Bytes>> {
-        Box::pin(async { Some(self.peer.clone()?.answer(request).await) })
+    fn ask<'a>(&'a self, _: &'a str, request: Call, _: Duration) -> Boxed<'a, Option<Bytes>> {
+        Box::pin(async { self.peer.clone()?.answer(request).await })
     }
     fn set_service(&self, _: Service) {}
     fn set_members(&self, _: &[Member], _: &[Former]) {}

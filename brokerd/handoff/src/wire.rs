@@ -1,5 +1,4 @@
-//! Requests between nodes. Those about the view are JSON, like the file `view`. Those with sessions or messages are
-//! protobuf. The first byte names the kind.
+//! The JSON requests about the view, and the answers to the other requests of `peer.proto`.
 
 use brokerd_base::legacy;
 use bytes::Bytes;
@@ -11,13 +10,6 @@ use super::proof::{Acknowledged, Takeover};
 use super::raft::{LogReport, ViewDecision};
 use super::view::{Departure, Replica};
 
-pub(super) const CONTROL: u8 = 1;
-pub(super) const CHUNK: u8 = 2;
-pub(super) const DUPLICATE_CHECK: u8 = 3;
-pub(super) const REPLAY: u8 = 4;
-pub(super) const FILTERS: u8 = 6;
-pub(super) const CLIENTS: u8 = 7;
-pub(super) const RAFT: u8 = 16;
 
 /// Every request carries the view of its sender, so a node that lags catches up first.
 #[derive(Debug, Serialize, Deserialize)]
@@ -150,27 +142,6 @@ pub(super) struct MergedCluster {
     pub(super) stores: Vec<u64>,
 }
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct ChunkRequest {
-    #[prost(fixed64, tag = "1")]
-    pub(super) store: u64,
-    #[prost(fixed64, tag = "2")]
-    pub(super) replica: u64,
-    /// The generation of the owner.
-    #[prost(uint64, tag = "3")]
-    pub(super) generation: u64,
-    #[prost(uint64, tag = "4")]
-    pub(super) at: u64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(super) rows: Bytes,
-    #[prost(bool, tag = "6")]
-    pub(super) ends: bool,
-    #[prost(bool, tag = "7")]
-    pub(super) is_whole: bool,
-    /// The wall clock of the owner.
-    #[prost(uint64, tag = "8")]
-    pub(super) wall: u64,
-}
 
 /// If nothing is set, the sender has to try again.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -183,62 +154,10 @@ pub(super) struct ChunkResponse {
     pub(super) has_failed: bool,
 }
 
-/// A page of the filters in a sealed replica.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct FilterPage {
-    #[prost(uint64, tag = "1")]
-    pub(super) round: u64,
-    #[prost(string, repeated, tag = "2")]
-    pub(super) filters: Vec<String>,
-    #[prost(bool, tag = "3")]
-    pub(super) is_last: bool,
-}
 
-/// Sessions of the sender, to resolve duplicates. The response has those that lose.
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct DuplicateCheck {
-    #[prost(uint64, tag = "1")]
-    pub(super) round: u64,
-    #[prost(string, tag = "2")]
-    pub(super) node: String,
-    #[prost(message, repeated, tag = "3")]
-    pub(super) sessions: Vec<Session>,
-}
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Session {
-    #[prost(string, tag = "1")]
-    pub(super) client_id: String,
-    #[prost(uint64, tag = "2")]
-    pub(super) epoch: u64,
-    #[prost(uint64, tag = "3")]
-    pub(super) queued: u64,
-}
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Replay {
-    #[prost(uint64, tag = "1")]
-    pub(super) round: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub(super) messages: Vec<Message>,
-}
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Message {
-    /// In the format of the store.
-    #[prost(bytes = "vec", tag = "1")]
-    pub(super) message: Vec<u8>,
-    /// In milliseconds.
-    #[prost(uint64, optional, tag = "2")]
-    pub(super) expires_in: Option<u64>,
-    #[prost(fixed64, tag = "3")]
-    pub(super) publisher: u64,
-    #[prost(uint64, tag = "4")]
-    pub(super) retained_at: u64,
-    /// The index of a variant of `Audience`.
-    #[prost(uint32, tag = "5")]
-    pub(super) audience: u32,
-}
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ReplayResponse {
@@ -252,23 +171,9 @@ pub(super) struct ReplayResponse {
     pub(super) has_failed: bool,
 }
 
-pub(super) fn encode_json(kind: u8, value: &impl Serialize) -> Bytes {
-    let mut bytes = vec![kind];
-    let _ = serde_json::to_writer(&mut bytes, value); // only maps with non-string keys can fail
-    bytes.into()
+pub(super) fn encode_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).unwrap_or_default().into() // only maps with non-string keys can fail
 }
 
-pub(super) fn encode_protobuf(kind: u8, value: &impl prost::Message) -> Bytes {
-    let mut bytes = Vec::with_capacity(1 + value.encoded_len());
-    bytes.push(kind);
-    let _ = value.encode(&mut bytes); // writing to a vector cannot fail
-    bytes.into()
-}
 
-pub(super) fn read_json<T: DeserializeOwned>(kind: u8, bytes: &Bytes) -> Option<T> {
-    serde_json::from_slice(bytes.strip_prefix(&[kind])?).ok()
-}
 
-pub(super) fn read_protobuf<T: prost::Message + Default>(kind: u8, bytes: &Bytes) -> Option<T> {
-    bytes.starts_with(&[kind]).then(|| T::decode(bytes.slice(1..)).ok())?
-}

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_admin::grpc::{Admin, AdminParts, Listener, Local, NodeInfo, Nodes, Order, ThisNode};
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::Boxed;
@@ -245,21 +246,13 @@ impl Nodes for Peers {
     fn members(&self) -> Vec<Member> {
         self.members.lock().unwrap().clone()
     }
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, _: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
+    fn ask<'a>(&'a self, node: &'a str, question: Call, _: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
         Box::pin(async move {
             match self.peers.iter().find(|(name, _)| **name == node) {
-                Some((name, Peer::Answers(clients))) => Ok(this_node(name, *clients).answer(question).await),
-                Some((name, Peer::OldVersion(clients))) => {
-                    let mut question = NodeQuestion::decode(question).unwrap();
-                    if let Some(Question::Clients(list) | Question::Subscriptions(list) | Question::Topics(list)) =
-                        &mut question.question
-                    {
-                        list.select = None;
-                    }
-                    Ok(this_node(name, *clients).answer(question.encode_to_vec().into()).await)
-                }
+                Some((name, Peer::Answers(clients))) => Ok(this_node(name, *clients).answer(question).await.unwrap()),
                 Some((_, Peer::Scripted(script))) => {
-                    let answer = NodeQuestion::decode(question).unwrap().question.map(script);
+                    let Call::Admin(question) = question else { return Err(AskError::Declined(node.into())) };
+ let answer = question.question.map(script);
                     Ok(NodeAnswer { answer, ..NodeAnswer::default() }.encode_to_vec().into())
                 }
                 Some((_, Peer::Silent)) => Err(AskError::Silent(node.into())),

@@ -28,7 +28,7 @@ pub(super) const VERSION_MISMATCH: &str = "an answer of another version";
 
 pub trait Peers: Send + Sync {
     fn up(&self) -> Vec<String>;
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, patience: Duration) -> Boxed<'a, Result<Bytes, String>>;
+    fn ask<'a>(&'a self, node: &'a str, question: Ask, patience: Duration) -> Boxed<'a, Result<Bytes, String>>;
     /// Completes when another node may be up.
     fn changed(&self) -> Boxed<'_, ()>;
 }
@@ -36,7 +36,7 @@ pub trait Peers: Send + Sync {
 pub(super) type MissedRows = Mutex<BTreeMap<String, BTreeSet<String>>>;
 
 pub(super) async fn send_request(peers: &dyn Peers, node: &str, what: ask::What) -> Result<answer::What, String> {
-    let question = Ask { what: Some(what) }.encode_to_vec().into();
+    let question = Ask { what: Some(what) };
     let answered = tokio::time::timeout(TIMEOUT, peers.ask(node, question, TIMEOUT)).await;
     let bytes = answered.map_err(|_| format!("no answer in {} s", TIMEOUT.as_secs()))??;
     let answer = Answer::decode(bytes).ok().and_then(|answer| answer.what);
@@ -137,15 +137,15 @@ impl Identities {
         ready.into_iter().filter_map(|(key, ready)| table.merge_row(key, ready, now).then(|| key.clone())).collect()
     }
 
-    pub async fn answer(&self, question: Bytes) -> Bytes {
+    pub async fn answer(&self, question: Ask) -> Bytes {
         // Runs to completion even if the response is too late, because affected connections are looked up only once.
         let table = self.clone();
         let answered = self.spawn(async move { table.handle_request(question).await });
         answered.await.unwrap_or_default() // a panic there is already in the log
     }
 
-    async fn handle_request(&self, question: Bytes) -> Bytes {
-        let what = match Ask::decode(question).ok().and_then(|ask| ask.what) {
+    async fn handle_request(&self, question: Ask) -> Bytes {
+        let what = match question.what {
             Some(ask::What::Keep(entries)) => Some(answer::What::Kept(self.receive_rows(entries.entries).await)),
             Some(ask::What::Compare(total)) => {
                 let sums = self.0.table.read().digests.clone();
@@ -159,7 +159,7 @@ impl Identities {
                 Some(buckets) => Some(answer::What::Entries(self.list_bucket_rows(&buckets, list.after).await)),
                 None => None,
             },
-            Some(ask::What::Rules(_)) | None => None,
+            None => None,
         };
         Answer { what }.encode_to_vec().into()
     }

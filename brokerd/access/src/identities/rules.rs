@@ -22,21 +22,7 @@ pub fn is_rule(key: &str) -> bool {
     key.starts_with(Kind::Rule.letter())
 }
 
-/// Addresses a request to the rule table of another node.
-#[must_use]
-pub fn wrap(question: &[u8]) -> Bytes {
-    Ask { what: Some(ask::What::Rules(question.to_vec())) }.encode_to_vec().into()
-}
 
-/// The request for the rule table; `None` if it is for the user database.
-#[must_use]
-pub fn unwrap(question: &Bytes) -> Option<Bytes> {
-    // The tag of the field `rules`. Checking it first avoids decoding a page of users.
-    const RULES_FIELD_TAG: u8 = 4 << 3 | 2;
-    question.first().filter(|tag| **tag == RULES_FIELD_TAG)?;
-    let ask::What::Rules(inner) = Ask::decode(question.clone()).ok()?.what? else { return None };
-    Some(inner.into())
-}
 
 impl Identities {
     /// Stores the rows in this directory, which the first row creates.

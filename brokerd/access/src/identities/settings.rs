@@ -7,23 +7,12 @@ use super::{About, Identities, Key, Kind, Row, Stamp, VERSION, table};
 
 /// `Kind` is a released enum, and cannot get a variant.
 pub const KIND: Kind = Kind::Later('s');
-/// No request for another table begins with this byte, which is the tag of a field that `Ask` lacks.
-const REQUEST_PREFIX: u8 = 5 << 3 | 2;
 /// Earlier versions refuse an archive with such a key. They would take the row for one of the user database.
 const ARCHIVE_LETTER: char = 'S';
 /// All rows have the same, so that the later edit wins even if two nodes have created the row.
 const MADE: Stamp = Stamp { hlc: 1, node: 0 };
 
-#[must_use]
-pub fn wrap(question: &[u8]) -> Bytes {
-    [&[REQUEST_PREFIX], question].concat().into()
-}
 
-/// `None` if the request is for another table.
-#[must_use]
-pub fn unwrap(question: &Bytes) -> Option<Bytes> {
-    (question.first() == Some(&REQUEST_PREFIX)).then(|| question.slice(1..))
-}
 
 #[must_use]
 pub fn to_archive_key(key: &str) -> Box<str> {

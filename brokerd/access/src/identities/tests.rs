@@ -410,7 +410,7 @@ async fn revocation_completes_after_caller_gives_up() {
     let entry = |table: &Identities| {
         let row = table.0.table.read().bytes(&key.to_text()).unwrap().to_vec();
         let entries = Entries { entries: vec![Entry { key: key.to_text(), row }], next: String::new() };
-        bytes::Bytes::from(Ask { what: Some(ask::What::Keep(entries)) }.encode_to_vec())
+        Ask { what: Some(ask::What::Keep(entries)) }
     };
     other.answer(entry(&one)).await;
     for table in [&one, &other] {
@@ -440,7 +440,7 @@ impl Peers for Link {
     fn up(&self) -> Vec<String> {
         vec!["other".into()]
     }
-    fn ask<'a>(&'a self, _: &'a str, question: bytes::Bytes, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
+    fn ask<'a>(&'a self, _: &'a str, question: proto::identities::Ask, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
         Box::pin(async move {
             if self.is_partitioned.load(Ordering::Acquire) {
                 return Err("cut".to_owned());
@@ -492,7 +492,7 @@ async fn partial_identity_sync_is_kept() {
         fn ask<'a>(
             &'a self,
             _: &'a str,
-            question: bytes::Bytes,
+            question: proto::identities::Ask,
             _: Duration,
         ) -> Boxed<'a, Result<bytes::Bytes, String>> {
             Box::pin(async move {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use prost::Message;
 use proto::admin::query_reply::Answer;
@@ -38,7 +39,7 @@ impl Comparison {
             requests.spawn(brokerd_base::boxed(async move {
                 let request =
                     QueryRequest { question: Some(Question::AccessDigests(Nothing {})), ..QueryRequest::default() };
-                let reply = nodes.ask(&peer.name, request.encode_to_vec().into(), FETCH_TIMEOUT);
+                let reply = nodes.ask(&peer.name, Call::Query(request.into()), FETCH_TIMEOUT);
                 // The cluster has its own deadline, which may be later.
                 let reply = tokio::time::timeout(FETCH_TIMEOUT, reply).await;
                 (peer.name, reply.ok().and_then(|bytes| QueryReply::decode(bytes.ok()?).ok()))

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
+use proto::peer::Call;
 use brokerd_access::identities::Identities;
 use brokerd_base::audit::Audit;
 use brokerd_base::metrics::Histogram;
@@ -490,16 +491,14 @@ impl ThisNode {
 }
 
 impl brokerd_cluster::RequestHandler for ThisNode {
-    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+    fn answer(&self, call: Call) -> Boxed<'_, Option<Bytes>> {
         Box::pin(async move {
-            if let Some(query) = wire::QueryRequest::decode(question.clone()).ok().and_then(|query| query.question) {
-                return super::query::reply(self, &query).await.encode_to_vec().into();
-            }
-            let answer = match NodeQuestion::decode(question) {
-                Ok(question) => self.reply(question).await,
-                Err(error) => refusal(&format!("invalid request: {error}")),
+            let answer = match call {
+                Call::Admin(question) => self.reply(*question).await.encode_to_vec(),
+                Call::Query(query) => super::query::reply(self, &query.question?).await.encode_to_vec(),
+                _ => return None,
             };
-            answer.encode_to_vec().into()
+            Some(answer.into())
         })
     }
 }

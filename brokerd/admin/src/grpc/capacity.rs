@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_cluster::MemberState;
 use prost::Message;
 use proto::admin::node_answer::Answer;
@@ -17,9 +18,9 @@ impl ThisNode {
     pub async fn has_room_elsewhere(&self) -> bool {
         let Some(nodes) = self.nodes() else { return false };
         let others = nodes.members().into_iter().filter(|member| !member.is_self && member.state == MemberState::Up);
-        let question = NodeQuestion { question: Some(Question::Node(Nothing {})) }.encode_to_vec();
+        let question = Call::Admin(Box::new(NodeQuestion { question: Some(Question::Node(Nothing {})) }));
         for other in others {
-            let answer = nodes.ask(&other.name, question.clone().into(), TIMEOUT).await;
+            let answer = nodes.ask(&other.name, question.clone(), TIMEOUT).await;
             let answer = answer.ok().and_then(|bytes| NodeAnswer::decode(bytes).ok()?.answer);
             if let Some(Answer::Node(node)) = answer
                 && node.state == "started"

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_cluster::{AskError, Member, MemberState};
 use prost::Message;
 use proto::admin::ask_part::Part;
@@ -179,7 +180,7 @@ impl Pager {
         }
         let nodes = self.nodes.as_ref().ok_or_else(|| AskError::NotUp(name.clone()))?;
         // The cluster has its own deadline, which may be later.
-        let asked = nodes.ask(name, question.encode_to_vec().into(), self.timeout);
+        let asked = nodes.ask(name, Call::Admin(question.clone().into()), self.timeout);
         let bytes = tokio::time::timeout(self.timeout, asked).await.map_err(|_| AskError::Silent(name.clone()))??;
         let garbled = |error| refusal(&format!("its answer is unreadable: {error}"));
         Ok(NodeAnswer::decode(bytes).unwrap_or_else(garbled))

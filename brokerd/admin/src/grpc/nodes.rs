@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{AskError, Cluster, JoinError, Member};
 use bytes::Bytes;
@@ -15,8 +16,8 @@ pub trait Nodes: Send + Sync {
         None
     }
 
-    /// Sends a request to another node's [`brokerd_cluster::Answer`], with a deadline of `timeout`.
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>>;
+    /// Sends a request to another node, with a deadline of `timeout`.
+    fn ask<'a>(&'a self, node: &'a str, question: Call, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>>;
     /// Joins a cluster through a seed. Completes when this node is in sync with all members, or fails with the reason.
     fn join<'a>(&'a self, seed: &'a str) -> Boxed<'a, Result<(), JoinError>>;
     /// Leaves the cluster, forgets the seeds, and continues as a single node.
@@ -32,7 +33,7 @@ impl Nodes for Cluster {
         Self::members(self)
     }
 
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
+    fn ask<'a>(&'a self, node: &'a str, question: Call, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
         Box::pin(Self::ask(self, node, question, timeout))
     }
 

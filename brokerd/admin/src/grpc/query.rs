@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_engine::worker::RefusedRequest;
 use prost::Message;
 use proto::admin::query_reply::Answer;
@@ -115,7 +116,7 @@ impl Service {
         } else {
             let nodes = self.nodes.as_ref().filter(|_| self.this.members().iter().any(|member| member.name == *name));
             let nodes = nodes.ok_or_else(|| Status::not_found(format!("no member is called `{name}`")))?;
-            let bytes = nodes.ask(name, request.encode_to_vec().into(), TIMEOUT).await;
+            let bytes = nodes.ask(name, Call::Query(request.clone().into()), TIMEOUT).await;
             QueryReply::decode(bytes.map_err(|error| Status::unavailable(error.to_string()))?)
                 .map_err(|error| Status::internal(format!("the answer of `{name}` is unreadable: {error}")))?
         };
@@ -139,7 +140,7 @@ pub(super) async fn ask_member(
         let request = QueryRequest { question: Some(question), ..QueryRequest::default() };
         let nodes = this.nodes().ok_or("this node has no cluster")?;
         // The cluster has its own deadline, which may be later.
-        let asked = tokio::time::timeout(timeout, nodes.ask(node, request.encode_to_vec().into(), timeout)).await;
+        let asked = tokio::time::timeout(timeout, nodes.ask(node, Call::Query(request.clone().into()), timeout)).await;
         let bytes = asked.map_err(|_| "it has not answered in time")?.map_err(|error| error.to_string())?;
         QueryReply::decode(bytes).map_err(|error| format!("its answer is unreadable: {error}"))?
     };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_cluster::{AskError, Cluster, RouteSum};
 use prost::Message;
 use proto::admin as wire;
@@ -78,8 +79,8 @@ async fn fetch_names(cluster: &Cluster, owner: &str) -> Result<Vec<Arc<str>>, St
         ListQuestion { only: Some(owner.to_owned()), limit: MAX_PAGE_ROWS as u32, ..ListQuestion::default() };
     let mut names = Vec::new();
     loop {
-        let question = NodeQuestion { question: Some(Question::RoutesOf(list.clone())) }.encode_to_vec();
-        let answer = cluster.ask(owner, question.into(), TIMEOUT).await.map_err(|error| error.to_string())?;
+        let question = Call::Admin(Box::new(NodeQuestion { question: Some(Question::RoutesOf(list.clone())) }));
+        let answer = cluster.ask(owner, question, TIMEOUT).await.map_err(|error| error.to_string())?;
         let answer = NodeAnswer::decode(answer).map_err(|error| error.to_string())?;
         match answer.answer {
             Some(Answer::Topics(topics)) => names.extend(topics.rows.into_iter().map(Arc::from)),

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::alarms::Board;
 use brokerd_cluster::Cluster;
 use brokerd_engine::worker::{HistoryStatus, Workers};
@@ -79,7 +80,7 @@ impl Histories {
             };
             let request = QueryRequest { question: Some(question), ..QueryRequest::default() };
             let reply =
-                cluster.ask(node, request.encode_to_vec().into(), timeout).await.map_err(|it| it.to_string())?;
+                cluster.ask(node, Call::Query(request.into()), timeout).await.map_err(|it| it.to_string())?;
             QueryReply::decode(reply)
                 .map(|it| it.answer)
                 .map_err(|it| format!("the answer of `{node}` is unreadable: {it}"))

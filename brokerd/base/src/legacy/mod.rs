@@ -1,9 +1,16 @@
 //! How this release speaks with nodes of 0.5.0 during a rolling upgrade. No other module knows their forms, or compares
 //! releases. The next release can delete this module.
 
+mod calls;
+mod messages;
+
+pub use calls::{AnswerForm, decode_call, downgrade_response, encode_call, upgrade_response};
+pub use messages::{downgrade_forward, downgrade_messages, message_of, upgrade_forward};
 use serde::ser::{Serialize, SerializeMap, Serializer};
+pub use store::legacy::Form;
 
 const OLDEST_PEER: [u64; 2] = [0, 5];
+const FIRST_WITH_TYPED_FORM: [u64; 2] = [0, 6];
 
 /// Checks the release of a peer.
 ///
@@ -14,6 +21,18 @@ pub fn check_release(release: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("brokerd {} is too old for this node: upgrade all nodes to 0.5.0 first", release.escape_debug()))
+}
+
+/// The form in which two nodes with these releases speak. Every node reads both, so an unknown release gets the former.
+#[must_use]
+pub fn form_between(one: &str, other: &str) -> Form {
+    if [one, other].iter().all(|release| is_at_least(release, FIRST_WITH_TYPED_FORM)) { Form::Typed } else { Form::Legacy }
+}
+
+/// The form of the records that a node wants in answer to this request.
+#[must_use]
+pub const fn form_of_fetch(fetch: &proto::claims::Fetch) -> Form {
+    if fetch.legacy_records { Form::Legacy } else { Form::Typed }
 }
 
 fn is_at_least(release: &str, first: [u64; 2]) -> bool {

@@ -190,6 +190,8 @@ pub struct Fetch {
     pub is_drained: bool,
     /// The bytes already received of the next item: the record, or a message after it.
     pub offset: usize,
+    /// The form of the records that the asking node reads.
+    pub form: crate::legacy::Form,
 }
 
 impl Fetch {

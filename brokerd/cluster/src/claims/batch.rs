@@ -3,82 +3,52 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::peer::Call;
+use proto::claims::batch::Kind;
+use proto::claims::{Batch, self as pb, reply};
 use brokerd_base::registry::batch::{self, MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, Owned};
 use bytes::Bytes;
 use prost::Message;
-use proto::claims::{self as pb, reply};
 use tokio::time::Instant;
 
+use crate::AskError;
 use super::wire::{check_page, owned_from_wire, owned_to_wire};
 use super::{Claims, fetching};
 
-/// No protobuf message begins with this byte, so earlier versions refuse a batch.
-const PREFIX: u8 = 0;
 /// The timeouts of a whole move and of one step. A failover may have to wait for a step.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Limits the size of a response. Sessions may have grown since their offer, and those that do not fit are not moved.
 const MAX_BYTES: usize = 6 << 20;
 
-#[derive(Clone, Copy, Debug, prost::Enumeration)]
-enum Kind {
-    Answer = 0,
-    Offer = 1,
-    Claim = 2,
-    Fetch = 3,
-    Delete = 4,
+
+
+fn new_batch(kind: Kind, sessions: Vec<Owned>) -> Batch {
+    Batch { kind: kind.into(), sessions: owned_to_wire(sessions), ..Batch::default() }
 }
 
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct Batch {
-    #[prost(uint64, tag = "1")]
-    hlc: u64,
-    #[prost(enumeration = "Kind", tag = "2")]
-    kind: i32,
-    #[prost(message, repeated, tag = "3")]
-    sessions: Vec<pb::Owned>,
-    #[prost(message, repeated, tag = "4")]
-    fetches: Vec<pb::Fetch>,
-    /// 0 is a refusal. A granted claim has its epoch. Otherwise, 1 means done, and 2 unknown.
-    #[prost(uint64, repeated, tag = "5")]
-    results: Vec<u64>,
-    #[prost(message, repeated, tag = "6")]
-    pages: Vec<pb::Page>,
-}
-
-impl Batch {
-    fn new(kind: Kind, sessions: Vec<Owned>) -> Self {
-        Self { kind: kind.into(), sessions: owned_to_wire(sessions), ..Self::default() }
-    }
-}
-
-pub(super) fn decode(bytes: &[u8]) -> Option<Batch> {
-    Batch::decode(bytes.strip_prefix(&[PREFIX])?).ok()
-}
 
 impl Claims {
-    fn encode_batch(&self, batch: Batch) -> Bytes {
-        let (batch, mut bytes) = (Batch { hlc: self.clock.now(), ..batch }, vec![PREFIX]);
-        bytes.reserve(batch.encoded_len());
-        let _ = batch.encode(&mut bytes); // writing to a vector cannot fail
-        bytes.into()
-    }
 
     /// The error is [`Moved::No`] if the node has refused the request.
     async fn send_batch(&self, node: &str, request: Batch, timeout: Duration) -> Result<Batch, Moved> {
         let counts = (request.sessions.len(), request.fetches.len());
+        let request = Batch { hlc: self.clock.now(), ..request };
         let answer = match node == self.node {
-            true => self.on_batch(node, request).await.unwrap_or_default(),
+            true => self.on_batch(node, request).await.ok_or(Moved::No)?,
             false if !self.peers.is_linked(node) => return Err(Moved::No),
-            false => self.peers.request(node, self.encode_batch(request), timeout).await.map_err(|_| Moved::Unknown)?,
+            false => match self.peers.request(node, Call::SessionBatch(request), timeout).await {
+                Ok(answer) => Batch::decode(answer).map_err(|_| Moved::Unknown)?,
+                Err(AskError::Declined(_)) => return Err(Moved::No),
+                Err(_) => return Err(Moved::Unknown),
+            },
         };
-        let answer = decode(&answer).ok_or(Moved::No)?;
         let is_valid = (answer.results.len(), answer.pages.len()) == counts && self.clock.merge(answer.hlc).is_ok();
         is_valid.then_some(answer).ok_or(Moved::Unknown)
     }
 
-    pub(super) async fn on_batch(&self, from: &str, request: Batch) -> Option<Bytes> {
+    pub(super) async fn on_batch(&self, from: &str, request: Batch) -> Option<Batch> {
         let Batch { hlc, kind, sessions, fetches, .. } = request;
         let epochs = sessions.iter().map(|one| one.epoch).chain(fetches.iter().map(|one| one.epoch));
         self.clock.merge(epochs.fold(hlc, u64::max)).ok()?;
@@ -108,7 +78,7 @@ impl Claims {
             }
             _ => return None,
         }
-        Some(self.encode_batch(answer))
+        Some(Batch { hlc: self.clock.now(), ..answer })
     }
 }
 
@@ -134,7 +104,7 @@ impl batch::Peers for Claims {
                 1 => Moved::Yes,
                 _ => Moved::Unknown,
             };
-            let answer = self.send_batch(&to, Batch::new(Kind::Offer, sessions), OFFER_TIMEOUT).await;
+            let answer = self.send_batch(&to, new_batch(Kind::Offer, sessions), OFFER_TIMEOUT).await;
             answer.map_or_else(|moved| vec![moved; count], |answer| answer.results.into_iter().map(read).collect())
         })
     }
@@ -150,7 +120,7 @@ impl batch::Peers for Claims {
             for (registrar, (places, part)) in parts {
                 let (Some(claims), registrar) = (self.this.upgrade(), registrar.to_owned()) else { break };
                 let ask = async move {
-                    (places, claims.send_batch(&registrar, Batch::new(Kind::Claim, part), STEP_TIMEOUT).await)
+                    (places, claims.send_batch(&registrar, new_batch(Kind::Claim, part), STEP_TIMEOUT).await)
                 };
                 asked.spawn_on(brokerd_base::boxed(ask), &self.runtime);
             }
@@ -170,7 +140,7 @@ impl batch::Peers for Claims {
 
     fn fetch(&self, from: String, fetches: Vec<Fetch>) -> Boxed<'_, Option<Vec<Fetched>>> {
         let encoded = fetches.iter().map(fetching::encode_fetch).collect();
-        let request = Batch { fetches: encoded, ..Batch::new(Kind::Fetch, Vec::new()) };
+        let request = Batch { fetches: encoded, ..new_batch(Kind::Fetch, Vec::new()) };
         Box::pin(async move {
             let answer = self.send_batch(&from, request, STEP_TIMEOUT).await.ok()?;
             answer.pages.into_iter().map(fetching::decode_page).collect()
@@ -180,7 +150,7 @@ impl batch::Peers for Claims {
     fn delete(&self, at: String, sessions: Vec<Owned>) -> Boxed<'_, Option<Vec<Deletion>>> {
         let read = |code| if code == 0 { Deletion::Refused } else { Deletion::Deleted };
         Box::pin(async move {
-            let answer = self.send_batch(&at, Batch::new(Kind::Delete, sessions), STEP_TIMEOUT).await.ok()?;
+            let answer = self.send_batch(&at, new_batch(Kind::Delete, sessions), STEP_TIMEOUT).await.ok()?;
             Some(answer.results.into_iter().map(read).collect())
         })
     }

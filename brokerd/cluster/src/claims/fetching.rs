@@ -114,6 +114,7 @@ impl Claims {
 }
 
 pub(super) fn encode_fetch(fetch: &Fetch) -> pb::Fetch {
+        legacy_records: false,
     pb::Fetch {
         client_id: fetch.client_id.to_string(),
         epoch: fetch.epoch.0,
@@ -126,6 +127,7 @@ pub(super) fn encode_fetch(fetch: &Fetch) -> pb::Fetch {
 
 pub(super) fn decode_fetch(fetch: pb::Fetch) -> Fetch {
     Fetch {
+        form: brokerd_base::legacy::form_of_fetch(&fetch),
         client_id: fetch.client_id.into(),
         epoch: Epoch(fetch.epoch),
         after: fetch.after,

@@ -37,6 +37,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use prost::Message;
+use proto::peer::Call;
 use brokerd_base::LogLimit;
 use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::{
@@ -69,7 +71,7 @@ const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(5
 
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
-    fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
+    fn request(&self, node: &str, call: Call, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
     /// The time that is added to timeouts while this node is overloaded.
     fn strain(&self) -> Duration {
         Duration::ZERO
@@ -262,8 +264,8 @@ impl Claims {
     }
 
     /// A request of another node arrived after its deadline. If it was a claim, that node has decided alone.
-    pub(crate) fn record_late_request(&self, body: Bytes) {
-        if let Ok(request::What::Claim(claim)) = self.decode_request(body) {
+    pub(crate) fn record_late_request(&self, request: proto::claims::Request) {
+        if let Ok(request::What::Claim(claim)) = self.check_request(request) {
             self.engine.lock().record_late_claim(claim.client_id.into());
         }
     }
@@ -330,25 +332,24 @@ impl Claims {
         self.engine.lock().rows.len()
     }
 
-    /// Answers a request of another node. `from` is its authenticated name. The bytes may be invalid.
-    pub async fn handle(&self, from: &str, body: Bytes) -> Bytes {
-        let Some(claims) = self.this.upgrade() else {
-            return Bytes::new();
-        };
-        if let Some(request) = batch::decode(&body) {
-            return Box::pin(claims.on_batch(from, request)).await.unwrap_or_default();
+    /// Answers a call of another node. `None` declines it.
+    pub(crate) async fn answer(&self, from: &str, call: Call) -> Option<Bytes> {
+        let claims = self.this.upgrade()?;
+        match call {
+            Call::Claims(request) => Some(claims.handle(from, request).await),
+            Call::SessionBatch(batch) => Box::pin(claims.on_batch(from, batch)).await.map(|it| it.encode_to_vec().into()),
+            Call::Wills(request) => Box::pin(claims.on_executor_request(request)).await,
+            Call::SharedBarrier(nodes) => Box::pin(claims.on_shared_barrier(nodes)).await,
+            _ => None,
         }
-        if let Some(request) = will_handover::decode(&body) {
-            return Box::pin(self.on_executor_request(request)).await;
-        }
-        if let Some(nodes) = shared_barrier::decode(&body) {
-            return Box::pin(self.on_shared_barrier(nodes)).await;
-        }
-        let what = match self.decode_request(body) {
+    }
+
+    async fn handle(self: &Arc<Self>, from: &str, request: proto::claims::Request) -> Bytes {
+        let what = match self.check_request(request) {
             Ok(request::What::Entrust(entrust)) => {
                 Box::pin(self.on_entrust(from, entrust)).await.map(|()| reply::What::Done(Done { held: 0 }))
             }
-            Ok(what) => Ok(claims.dispatch(from, what).await),
+            Ok(what) => Ok(self.dispatch(from, what).await),
             Err(reason) => Err(reason),
         };
         let what = what.unwrap_or_else(|reason| {

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
+use proto::claims::Nodes;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
@@ -17,8 +19,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Claims;
 use super::moving::DRAIN_TIMEOUT;
 
-/// No protobuf message begins with this byte, so earlier versions refuse the request.
-const PREFIX: u8 = 2;
 /// How long a member waits for the acknowledgements of the old nodes.
 const ACK_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the moves from a node that was behind skip the shared barrier. Behind a slow link or disk, each would need two.
@@ -30,20 +30,8 @@ pub(super) type LaggingNodes = BTreeMap<String, Instant>;
 /// The moves that wait for the next shared barrier, by their old nodes. A dropped sender means failure.
 pub(super) type WaitingMoves = BTreeMap<String, Vec<oneshot::Sender<()>>>;
 
-/// A request names old nodes. Its answer names those that have all messages of the member.
-#[derive(Clone, Message)]
-pub(super) struct Nodes {
-    #[prost(string, repeated, tag = "1")]
-    names: Vec<String>,
-}
 
-pub(super) fn decode(bytes: &[u8]) -> Option<Nodes> {
-    Nodes::decode(bytes.strip_prefix(&[PREFIX])?).ok().filter(|nodes| nodes.names.len() <= PeerSet::CAPACITY)
-}
 
-fn encode(names: Vec<String>) -> Bytes {
-    [vec![PREFIX], Nodes { names }.encode_to_vec()].concat().into()
-}
 
 impl Claims {
     pub(super) async fn await_barrier(self: Arc<Self>, node: String) -> bool {
@@ -103,24 +91,26 @@ impl Claims {
 
     /// Returns the nodes that have the messages of all members. `None` if a member does not answer.
     async fn run_shared_barrier(self: &Arc<Self>, names: Vec<String>) -> Option<Vec<String>> {
-        let (body, deadline) = (encode(names.clone()), self.timeout() + DRAIN_TIMEOUT);
+        let (call, deadline) = (Call::SharedBarrier(Nodes { names: names.clone() }), self.timeout() + DRAIN_TIMEOUT);
         let mut answers = JoinSet::new();
         for member in self.others() {
-            let (claims, body) = (self.clone(), body.clone());
-            answers.spawn(brokerd_base::boxed(async move { claims.peers.request(&member, body, deadline).await }));
+            let (claims, call) = (self.clone(), call.clone());
+            answers.spawn(brokerd_base::boxed(async move { claims.peers.request(&member, call, deadline).await }));
         }
         let mut passed = self.drain_to_all(names).await?;
         while let Some(answer) = answers.join_next().await {
-            let answer = answer.ok()?.ok().filter(|answer| !answer.is_empty())?;
-            let drained = decode(&answer).unwrap_or_default().names;
+            let drained = Nodes::decode(answer.ok()?.ok()?).ok()?.names;
             passed.retain(|node| drained.contains(node));
         }
         Some(passed)
     }
 
-    /// The answer is empty if the workers are too slow.
-    pub(super) async fn on_shared_barrier(&self, nodes: Nodes) -> Bytes {
-        self.drain_to_all(nodes.names).await.map(encode).unwrap_or_default()
+    /// `None` if the workers are too slow.
+    pub(super) async fn on_shared_barrier(&self, Nodes { names }: Nodes) -> Option<Bytes> {
+        if names.len() > PeerSet::CAPACITY {
+            return None;
+        }
+        Some(Nodes { names: self.drain_to_all(names).await? }.encode_to_vec().into())
     }
 
     /// Like [`Self::on_drain`] for several nodes. Returns those that have acknowledged everything soon.

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
+use proto::claims::will_request::Question;
+use proto::claims::{WillRequest, WillHandover, Entrust};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::LastWill;
 use bytes::Bytes;
 use prost::Message;
-use proto::claims::Entrust;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::view::View;
@@ -18,45 +20,21 @@ use super::wills::{Source, WillCopies};
 use super::wire::{PAGE_ITEMS, check_entrust, encode_will, pages};
 use super::{Claims, RETRY_DELAYS};
 
-/// No protobuf message begins with this byte, so earlier versions refuse the request.
-const PREFIX: u8 = 1;
-const YES: &[u8] = &[PREFIX, 1];
-const NO: &[u8] = &[PREFIX, 0];
+const YES: &[u8] = &[1];
+const NO: &[u8] = &[0];
 /// A handover ends if one page takes this long.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replaced executor learns of no withdrawals, so it must not keep its wills for long.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Message)]
-pub(super) struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3")]
-    question: Option<Question>,
-}
 
-#[derive(prost::Oneof)]
-enum Question {
-    #[prost(message, tag = "1")]
-    Take(Handover),
-    /// Whether the receiver has all announcements for this view.
-    #[prost(uint64, tag = "2")]
-    IsInSync(u64),
-    /// Whether this client is connected to the receiver.
-    #[prost(string, tag = "3")]
-    IsConnected(String),
-}
 
-#[derive(Clone, Message)]
+/// A [`WillHandover`] whose changes are there.
+#[derive(Clone, Default)]
 struct Handover {
-    /// The node of the clients.
-    #[prost(string, tag = "1")]
     owner: String,
-    #[prost(message, required, tag = "2")]
     changes: Entrust,
-    /// Whether the owner has failed, so that the delays have begun.
-    #[prost(bool, tag = "3")]
     are_due: bool,
-    /// The nodes that have passed these wills on, each with its instance.
-    #[prost(btree_map = "string, uint64", tag = "4")]
     departing: BTreeMap<String, u64>,
 }
 
@@ -81,9 +59,6 @@ impl Handover {
     }
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Option<Request> {
-    Request::decode(bytes.strip_prefix(&[PREFIX])?).ok()
-}
 
 impl Claims {
     /// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
@@ -122,7 +97,9 @@ impl Claims {
             let stays = |name: &String| !handover.departing.contains_key(name) && !failed.contains(name);
             let nodes = View::new(view.names().map(str::to_owned).filter(stays).collect());
             for (executor, part) in handover.split(&nodes) {
-                if self.ask(executor, Question::Take(part.clone())).await.as_deref() == Some(YES) {
+                let Handover { owner, changes, are_due, departing } = part.clone();
+                let question = Question::Take(WillHandover { owner, changes: Some(changes), are_due, departing });
+                if self.ask(executor, question).await.as_deref() == Some(YES) {
                     taken += part.changes.wills.len();
                 } else {
                     failed.push(executor.to_owned());
@@ -142,8 +119,8 @@ impl Claims {
     }
 
     async fn ask(&self, node: &str, question: Question) -> Option<Bytes> {
-        let body = [vec![PREFIX], Request { question: Some(question) }.encode_to_vec()].concat();
-        self.peers.request(node, body.into(), self.timeout()).await.ok()
+        let call = Call::Wills(WillRequest { question: Some(question) });
+        self.peers.request(node, call, self.timeout()).await.ok()
     }
 
     /// Applies the changes that a node has made to its own wills.
@@ -165,17 +142,19 @@ impl Claims {
         Ok(())
     }
 
-    pub(super) async fn on_executor_request(&self, request: Request) -> Bytes {
+    pub(super) async fn on_executor_request(&self, request: WillRequest) -> Option<Bytes> {
         let is_done = match request.question {
-            Some(Question::Take(handover)) => self.on_handover(handover).await.is_ok(),
+            Some(Question::Take(WillHandover { owner, changes, are_due, departing })) => {
+ self.on_handover(Handover { owner, changes: changes.unwrap_or_default(), are_due, departing }).await.is_ok()
+}
             Some(Question::IsInSync(view)) => {
                 let engine = self.engine.lock();
                 engine.view().hash == view && engine.has_all_announcements()
             }
             Some(Question::IsConnected(client_id)) => self.is_connected_to(&self.node, &client_id.into()).await,
-            None => return Bytes::new(),
+            None => return None,
         };
-        Bytes::from_static(if is_done { YES } else { NO })
+        Some(Bytes::from_static(if is_done { YES } else { NO }))
     }
 
     async fn on_handover(&self, handover: Handover) -> Result<(), String> {

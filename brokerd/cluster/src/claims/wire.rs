@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
+use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
 use bytes::Bytes;
@@ -73,7 +75,7 @@ impl Claims {
         if patience == Duration::ZERO {
             return None;
         }
-        let answer = self.peers.request(node, Bytes::from(request.encode_to_vec()), patience);
+        let answer = self.peers.request(node, Call::Claims(request), patience);
         let bytes = match timeout_at(until, answer).await {
             Ok(Ok(bytes)) => bytes,
             Ok(Err(error)) => return log_no_answer(node, &error),
@@ -85,8 +87,8 @@ impl Claims {
         what.unwrap_or_else(|reason| Some(reply::What::Refused(Refused { reason })))
     }
 
-    pub(super) fn decode_request(&self, body: Bytes) -> Result<request::What, String> {
-        decode_request(body, &self.clock)
+    pub(super) fn check_request(&self, request: Request) -> Result<request::What, String> {
+        check_request(request, &self.clock)
     }
 
     pub(super) fn encode_reply(&self, what: reply::What) -> Bytes {
@@ -94,8 +96,7 @@ impl Claims {
     }
 }
 
-pub(crate) fn decode_request(body: Bytes, clock: &Clock) -> Result<request::What, String> {
-    let request = Request::decode(body).map_err(|error| format!("unreadable: {error}"))?;
+pub(crate) fn check_request(request: Request, clock: &Clock) -> Result<request::What, String> {
     clock.merge(request.hlc).map_err(|error| error.to_string())?;
     let what = request.what.ok_or("unknown request")?;
     let check_epoch = |epoch| clock.merge(epoch).map_err(|error| format!("invalid epoch: {error}"));
@@ -185,6 +186,7 @@ pub(super) fn encode_will(last: &LastWill) -> pb::Will {
         topic: message.topic().to_owned(),
         payload: message.payload().to_vec(),
         properties: message.properties().to_vec(),
+        metadata: Some(message.encoded_metadata().to_vec()),
         qos: message.qos as u32,
         retain: message.retain,
         delay: will.delay,
@@ -199,7 +201,7 @@ pub(crate) fn decode_will(sent: pb::Will) -> Result<LastWill, String> {
     let why = |what: &str| format!("a will with {what}");
     check_id(&sent.client_id)?;
     check_id(sent.user.as_deref().unwrap_or_default())?;
-    if sent.topic.len() + sent.payload.len() + sent.properties.len() > MAX_WILL_BYTES {
+    if sent.topic.len() + sent.payload.len() + sent.properties.len() + sent.metadata.as_ref().map_or(0, Vec::len) > MAX_WILL_BYTES {
         return Err(why("too many bytes"));
     }
     if !topic::valid_name(&sent.topic) || !codec::check_forwardable(&sent.properties) {
@@ -209,7 +211,8 @@ pub(crate) fn decode_will(sent: pb::Will) -> Result<LastWill, String> {
         [a, b, c, d] => IpAddr::from([a, b, c, d]),
         ref bytes => IpAddr::from(<[u8; 16]>::try_from(bytes).map_err(|_| why("no address"))?),
     };
-    let mut message = MqttMessage::new(&sent.topic, &sent.properties, &sent.payload);
+    let message = legacy::message_of(&sent.topic, sent.metadata.as_deref(), &sent.properties, &sent.payload);
+    let mut message = message.ok_or_else(|| why("malformed metadata"))?;
     message.qos = u8::try_from(sent.qos).ok().and_then(Qos::from_bits).ok_or_else(|| why("no QoS"))?;
     message.retain = sent.retain;
     Ok(LastWill {

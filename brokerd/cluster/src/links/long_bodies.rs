@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use proto::peer::{PartRequest, LongBody, Call};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 use prost::Message;
 
 use super::frames::MAX_MESSAGES_FRAME;
-use super::requests::{Kind, PendingRequests};
+use super::requests::PendingRequests;
 
 /// Fits the longest MQTT packet.
 pub(crate) const MAX_LONG_BODY: usize = MAX_MESSAGES_FRAME;
@@ -19,25 +20,7 @@ const PART_BYTES: usize = 1 << 20;
 /// For each peer. Further requests fail like those to a silent peer.
 const MAX_OFFERS: usize = 16;
 
-/// Travels in place of a long body.
-#[derive(Message)]
-struct Reference {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(uint64, tag = "2")]
-    length: u64,
-    /// The kind of the request.
-    #[prost(uint32, tag = "3")]
-    kind: u32,
-}
 
-#[derive(Message)]
-struct PartRequest {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(uint64, tag = "2")]
-    offset: u64,
-}
 
 #[derive(Debug)]
 struct OfferedBody {
@@ -51,21 +34,20 @@ pub(crate) struct Offers(Arc<Mutex<HashMap<u64, OfferedBody>>>);
 
 impl Offers {
     /// `None` if too many are open.
-    pub(crate) fn add(&self, kind: u32, body: Bytes) -> Option<Offer> {
+    pub(crate) fn add(&self, legacy_kind: u32, body: Bytes) -> Option<Offer> {
         let mut bodies = self.0.lock();
         if bodies.len() >= MAX_OFFERS {
             return None;
         }
         // A counter would repeat its ids after a restart.
-        let reference = Reference { id: platform::random(), length: body.len() as u64, kind };
+        let reference = LongBody { id: platform::random(), length: body.len() as u64, legacy_kind };
         let has_progressed = Arc::new(AtomicBool::new(false));
         bodies.insert(reference.id, OfferedBody { body, has_progressed: has_progressed.clone() });
         Some(Offer { offers: self.clone(), reference, has_progressed })
     }
 
     /// Answers a request for a part. The last part ends the offer.
-    pub(crate) fn part(&self, request: Bytes) -> Option<Bytes> {
-        let PartRequest { id, offset } = PartRequest::decode(request).ok()?;
+    pub(crate) fn part(&self, PartRequest { id, offset }: PartRequest) -> Option<Bytes> {
         let mut bodies = self.0.lock();
         let offered = bodies.get(&id)?;
         let length = offered.body.len();
@@ -83,13 +65,13 @@ impl Offers {
 /// Withdraws the body when it is dropped.
 pub(crate) struct Offer {
     offers: Offers,
-    reference: Reference,
+    reference: LongBody,
     has_progressed: Arc<AtomicBool>,
 }
 
 impl Offer {
-    pub(crate) fn reference(&self) -> Bytes {
-        self.reference.encode_to_vec().into()
+    pub(crate) const fn reference(&self) -> LongBody {
+        self.reference
     }
 
     /// Whether the peer has fetched a part since the last call.
@@ -114,25 +96,24 @@ impl Drop for Offer {
     }
 }
 
-/// Returns the kind of the request, and the body. The deadline applies to each part, so a slow link only takes longer.
+/// The deadline applies to each part, so a slow link only takes longer.
 pub(crate) async fn fetch(
     requests: &PendingRequests,
     node: &str,
-    reference: Bytes,
+    LongBody { id, length, .. }: LongBody,
     deadline: Duration,
-) -> Option<(u32, Bytes)> {
-    let Reference { id, length, kind } = Reference::decode(reference).ok()?;
+) -> Option<Bytes> {
     let length = usize::try_from(length).ok().filter(|length| *length <= MAX_LONG_BODY)?;
     let mut body = BytesMut::new();
     while body.len() < length {
-        let request = PartRequest { id, offset: body.len() as u64 }.encode_to_vec().into();
-        let part = requests.exchange(node, Kind::Part, request, deadline, None).await.ok()?;
+        let (request, _) = requests.encode(Call::Part(PartRequest { id, offset: body.len() as u64 }));
+        let part = requests.exchange(node, request, deadline, None).await.ok()?;
         if part.refused || part.body.is_empty() {
             return None;
         }
         body.extend_from_slice(&part.body);
     }
-    (body.len() == length).then(|| (kind, body.freeze()))
+    (body.len() == length).then(|| body.freeze())
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use brokerd_base::LogLimit;
+use proto::peer::{Call, Request, Response};
+use brokerd_base::legacy::Form;
+use brokerd_base::{legacy, LogLimit};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 use proto::peer::frame::Body;
-use proto::peer::{Request, Response};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -20,26 +21,11 @@ use crate::AskError;
 /// The limit for open requests to a peer, and for requests from a peer in progress here.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Admin = 1,
-    Claims = 2,
-    Retained = 3,
-    Rematch = 4,
-    Identities = 5,
-    Handoff = 9,
-    PartitionLog = 10,
-    BacklogStored = 11,
-    Roster = 12,
-    Unwritten = 13,
-    KeepCopies = 14,
-    DiskFull = 15,
-    StopStage = 16,
-    Handover = 17,
-    /// Stands for a request that exceeds a frame.
-    Long = 18,
-    /// Fetches a part of such a request, or of such an answer.
-    Part = 19,
+
+pub(super) struct EncodedCall {
+    kind: u32,
+    body: Bytes,
+    may_wait: bool,
 }
 
 #[derive(Debug, Default)]
@@ -57,6 +43,8 @@ struct State {
     waiting: HashMap<u64, oneshot::Sender<Response>>,
     link: Option<mpsc::Sender<Body>>,
     opened_at: Option<Instant>,
+    /// What the peer on this link reads.
+    form: Form,
 }
 
 impl State {
@@ -68,10 +56,10 @@ impl State {
 
 impl PendingRequests {
     /// Registers a new control link. Requests on the previous link remain unanswered.
-    pub(crate) fn connect(&self, link: mpsc::Sender<Body>) {
+    pub(crate) fn connect(&self, link: mpsc::Sender<Body>, form: Form) {
         let mut open = self.state.lock();
         open.waiting.clear();
-        open.link = Some(link);
+        (open.link, open.form) = (Some(link), form);
         open.opened_at = Some(Instant::now());
     }
 
@@ -96,13 +84,12 @@ impl PendingRequests {
 
     /// Whether a request or an answer is short enough to send. A peer closes both links on a frame that is too long,
     /// and a retry would close them again.
-    pub(crate) fn fits(&self, node: &str, kind: u32, bytes: usize) -> bool {
+    pub(crate) fn fits(&self, node: &str, bytes: usize) -> bool {
         let fits = bytes <= MAX_LONG_BODY;
         if !fits && let Some(count) = self.too_long.record() {
             tracing::error!(
                 count,
                 peer = node,
-                kind,
                 bytes,
                 "dropped a request or an answer that is too long for a link"
             );
@@ -110,40 +97,39 @@ impl PendingRequests {
         fits
     }
 
-    pub(crate) async fn request(
-        &self,
-        node: &str,
-        kind: Kind,
-        body: Bytes,
-        deadline: Duration,
-    ) -> Result<Bytes, AskError> {
-        if !self.fits(node, kind as u32, body.len()) {
+    pub(crate) async fn request(&self, node: &str, call: Call, deadline: Duration) -> Result<Bytes, AskError> {
+        let (silent, declined) = (|| AskError::Silent(node.to_owned()), || AskError::Declined(node.to_owned()));
+        let (mut request, answer) = self.encode(call);
+        if !self.fits(node, request.body.len()) {
             return Err(AskError::TooLong(node.to_owned()));
         }
-        let silent = || AskError::Silent(node.to_owned());
-        let offer = match body.len() > MAX_BODY {
-            true => Some(self.offers.add(kind as u32, body.clone()).ok_or_else(silent)?),
-            false => None,
+        let mut offer = None;
+        if request.body.len() > MAX_BODY {
+            let long = offer.insert(self.offers.add(request.kind, request.body).ok_or_else(silent)?).reference();
+            request = self.encode(Call::Long(long)).0;
+        }
+        let body = match self.exchange(node, request, deadline, offer).await? {
+            Response { declined: true, .. } => return Err(declined()),
+            Response { refused: true, .. } => return Err(silent()),
+            Response { long: Some(long), .. } => {
+                Box::pin(long_bodies::fetch(self, node, long, deadline)).await.ok_or_else(silent)?
+            }
+            Response { body, .. } => body,
         };
-        let (kind, body) = offer.as_ref().map_or((kind, body), |offer| (Kind::Long, offer.reference()));
-        let response = self.exchange(node, kind, body, deadline, offer).await?;
-        if !response.refused {
-            return Ok(response.body);
-        }
-        if response.body.is_empty() {
-            return Err(silent());
-        }
-        // A refusal with a body refers to a long answer.
-        let (_, answer) = Box::pin(long_bodies::fetch(self, node, response.body, deadline)).await.ok_or_else(silent)?;
-        Ok(answer)
+        answer.decode(body).ok_or_else(declined)
+    }
+
+    pub(super) fn encode(&self, call: Call) -> (EncodedCall, legacy::AnswerForm) {
+        let (may_wait, form) = (storm::may_wait(&call), self.state.lock().form);
+        let (kind, body, answer) = legacy::encode_call(call, form);
+        (EncodedCall { kind, body, may_wait }, answer)
     }
 
     /// Sends one frame, and waits for its response. The deadline begins again while the peer fetches `offer`.
     pub(super) async fn exchange(
         &self,
         node: &str,
-        kind: Kind,
-        body: Bytes,
+        EncodedCall { kind, body, may_wait }: EncodedCall,
         deadline: Duration,
         offer: Option<Offer>,
     ) -> Result<Response, AskError> {
@@ -158,10 +144,10 @@ impl PendingRequests {
             open.next += 1;
             let (id, deadline_ms) = (open.next, u32::try_from(deadline.as_millis()).unwrap_or(u32::MAX));
             let sent_ms = open.sent_ms();
-            let request = Body::Request(Request { id, kind: kind as u32, deadline_ms, body, sent_ms });
+            let request = Body::Request(Request { id, legacy_kind: kind, deadline_ms, body, sent_ms });
             link.try_send(request).map_err(|_| silent())?;
             open.waiting.insert(id, answer_tx);
-            if storm::is_urgent(kind as u32, &link) {
+            if storm::is_urgent(may_wait, &link) {
                 self.urgent.notify_one();
             }
             id
@@ -180,7 +166,7 @@ impl PendingRequests {
     pub(crate) fn on_response(&self, response: Response) {
         let waiting = self.state.lock().waiting.remove(&response.id);
         if let Some(answer_tx) = waiting {
-            answer_tx.send(response).ok();
+            answer_tx.send(legacy::upgrade_response(response)).ok();
         }
     }
 }
@@ -204,34 +190,34 @@ mod tests {
     #[tokio::test]
     async fn request_ends_with_response_or_lost_link() {
         let (pending_requests, (link_tx, mut link_rx)) = (PendingRequests::default(), mpsc::channel(4));
-        let none = pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT).await;
+        let none = pending_requests.request("b", Call::DiskFull(true), TIMEOUT).await;
         assert_eq!(none, Err(AskError::NotUp("b".to_owned())));
-        pending_requests.connect(link_tx);
+        pending_requests.connect(link_tx, Form::Typed);
         let peer = async {
             let Some(Body::Request(request)) = link_rx.recv().await else { panic!("no question") };
             pending_requests.on_response(Response { id: request.id, body: request.body, refused: false });
         };
-        let (answer, ()) = tokio::join!(pending_requests.request("b", Kind::Claims, "hi".into(), TIMEOUT), peer);
+        let (answer, ()) = tokio::join!(pending_requests.request("b", Call::Roster("hi".into()), TIMEOUT), peer);
         assert_eq!(answer, Ok("hi".into()));
         let lost = async {
             link_rx.recv().await.unwrap();
             pending_requests.disconnect();
         };
-        let (answer, ()) = tokio::join!(pending_requests.request("b", Kind::Claims, "hi".into(), TIMEOUT), lost);
+        let (answer, ()) = tokio::join!(pending_requests.request("b", Call::Roster("hi".into()), TIMEOUT), lost);
         assert_eq!(answer, Err(AskError::Silent("b".to_owned())));
     }
 
     #[tokio::test]
     async fn pending_requests_are_bounded() {
         let (pending_requests, (link_tx, _link_rx)) = (PendingRequests::default(), mpsc::channel(2 * MAX_IN_FLIGHT));
-        pending_requests.connect(link_tx);
+        pending_requests.connect(link_tx, Form::Typed);
         let mut waiting: Vec<_> = (0..MAX_IN_FLIGHT)
-            .map(|_| Box::pin(pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT)))
+            .map(|_| Box::pin(pending_requests.request("b", Call::DiskFull(true), TIMEOUT)))
             .collect();
         for ask in &mut waiting {
             assert!(poll_once(ask.as_mut()).await.is_none());
         }
-        assert!(pending_requests.request("b", Kind::Admin, Bytes::new(), TIMEOUT).await.is_err());
+        assert!(pending_requests.request("b", Call::DiskFull(true), TIMEOUT).await.is_err());
         drop(waiting);
         assert!(pending_requests.state.lock().waiting.is_empty());
     }

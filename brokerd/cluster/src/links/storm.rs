@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use parking_lot::Mutex;
 use proto::peer::frame::Body;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::requests::Kind;
 
 /// A storm lasts this long after its last sign.
 const AFTERMATH: Duration = Duration::from_millis(200);
@@ -38,9 +38,14 @@ impl Storm {
     }
 }
 
-/// Whether the writer must not wait for its tick, after a request or an answer of this kind was put into `outbox`.
-pub(crate) fn is_urgent(kind: u32, outbox: &mpsc::Sender<Body>) -> bool {
-    kind != Kind::Claims as u32 || outbox.max_capacity() - outbox.capacity() >= FULL_WRITE_FRAMES
+/// Whether a call and its answer may wait for the tick.
+pub(crate) const fn may_wait(call: &Call) -> bool {
+    matches!(call, Call::Claims(_) | Call::SessionBatch(_) | Call::Wills(_) | Call::SharedBarrier(_))
+}
+
+/// Whether the writer must not wait for its tick, after a request or an answer was put into `outbox`.
+pub(crate) fn is_urgent(may_wait: bool, outbox: &mpsc::Sender<Body>) -> bool {
+    !may_wait || outbox.max_capacity() - outbox.capacity() >= FULL_WRITE_FRAMES
 }
 
 #[cfg(test)]
@@ -64,11 +69,11 @@ mod tests {
     #[test]
     fn only_a_few_frames_of_moves_wait() {
         let (outbox_tx, _outbox_rx) = mpsc::channel(2 * FULL_WRITE_FRAMES);
-        assert!(is_urgent(Kind::Handoff as u32, &outbox_tx));
+        assert!(is_urgent(may_wait(&Call::Raft(<_>::default())), &outbox_tx));
         for _ in 0..FULL_WRITE_FRAMES {
-            assert!(!is_urgent(Kind::Claims as u32, &outbox_tx));
+            assert!(!is_urgent(may_wait(&Call::Claims(<_>::default())), &outbox_tx));
             assert!(outbox_tx.try_send(Body::Probe(Probe::default())).is_ok());
         }
-        assert!(is_urgent(Kind::Claims as u32, &outbox_tx));
+        assert!(is_urgent(may_wait(&Call::Claims(<_>::default())), &outbox_tx));
     }
 }

@@ -8,7 +8,7 @@ use crate::claims::Claims;
 #[derive(Clone, Default)]
 pub(crate) struct Handlers {
     pub(crate) admin: Option<Arc<dyn RequestHandler>>,
-    pub(crate) identities: Option<Arc<dyn RequestHandler>>,
+    pub(crate) tables: Option<Arc<dyn RequestHandler>>,
     pub(crate) handoff: Option<Arc<dyn RequestHandler>>,
     pub(crate) handover: Option<Arc<dyn RequestHandler>>,
     /// Weak, because the claims send requests through the core that holds these handlers.

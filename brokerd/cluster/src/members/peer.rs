@@ -15,7 +15,7 @@ use super::liveness::PeerStatus;
 use super::roster::SessionPresence;
 use crate::links::fence::LinkPermits;
 use crate::links::requests::PendingRequests;
-use crate::messages::marks::Mqtt3Allowance;
+use crate::messages::importance::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
 use crate::messages::repeats::Repeats;
 use crate::routes::lease::Lease;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use brokerd_base::legacy;
 use brokerd_base::router::{
     Delivery, GroupDelivery, Index, Mailboxes, Matches, OnDelivered, Outbound, PeerSet, PeerSlot, SelectionInput,
     Share, Subscriber, Subscribers, Target,
@@ -19,6 +20,8 @@ pub(crate) enum BadMessage {
     Topic,
     #[error("properties that a PUBLISH cannot forward")]
     Properties,
+    #[error("malformed metadata")]
+    Metadata,
     #[error("QoS {0}")]
     Qos(u32),
     #[error("worker {0}")]
@@ -28,10 +31,11 @@ pub(crate) enum BadMessage {
 /// Encodes messages for a frame. Copies their bytes once, into a shared allocation. Does not list flooded peers.
 pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
     let parts =
-        |message: &SharedMessage| [message.topic_bytes().len(), message.properties().len(), message.payload().len()];
+        |message: &SharedMessage| [message.topic_bytes().len(), message.encoded_metadata().len(), message.properties().len(), message.payload().len()];
     let mut arena = BytesMut::with_capacity(messages.iter().flat_map(|outbound| parts(&outbound.message)).sum());
     for Outbound { message, .. } in messages {
         arena.extend_from_slice(message.topic_bytes());
+        arena.extend_from_slice(message.encoded_metadata());
         arena.extend_from_slice(message.properties());
         arena.extend_from_slice(message.payload());
     }
@@ -39,7 +43,7 @@ pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
     let encode = |Outbound { message, share, retained_at, .. }: &Outbound| {
         let share = share.as_deref().unwrap_or(&nothing);
         let texts = |groups: &[Arc<str>]| groups.iter().map(ToString::to_string).collect();
-        let [topic, properties, payload] = parts(message).map(|length| arena.split_to(length));
+        let [topic, metadata, properties, payload] = parts(message).map(|length| arena.split_to(length));
         peer::Message {
             origin: message.id.origin,
             worker: u32::from(message.id.worker),
@@ -52,7 +56,9 @@ pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
             payload,
             stamp: *retained_at,
             served_groups: texts(&share.served),
-            epoch: 0,
+            metadata: Some(metadata),
+            importance: 0,
+            legacy_mark: 0,
             serve_groups: texts(&share.serve),
             flooded: Vec::new(),
             flooded_ids: Vec::new(),
@@ -75,7 +81,8 @@ pub(crate) fn decode(sent: &peer::Message, now: Time) -> Result<Message, BadMess
     }
     let qos = u8::try_from(sent.qos).ok().and_then(Qos::from_bits).ok_or(BadMessage::Qos(sent.qos))?;
     let worker = u16::try_from(sent.worker).map_err(|_| BadMessage::Worker(sent.worker))?;
-    let mut message = Message::new(topic, &sent.properties, &sent.payload);
+    let message = legacy::message_of(topic, sent.metadata.as_deref(), &sent.properties, &sent.payload);
+    let mut message = message.ok_or(BadMessage::Metadata)?;
     message.id = MessageId { origin: sent.origin, worker, sequence: sent.sequence };
     message.qos = qos;
     message.retain = sent.retain;

@@ -8,7 +8,7 @@ pub(super) mod held;
 pub(super) mod hot;
 pub(super) mod inbound;
 pub(super) mod kept;
-pub(super) mod marks;
+pub(super) mod importance;
 pub(super) mod partition_log;
 pub(super) mod queue;
 mod reach;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use proto::peer::Importance;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{Outbound, Outcome, TicketKind};
 use mqtt::Qos;
 use proto::peer::forward_refused::Why;
 
 use super::kept::is_unrepeatable;
-use super::marks;
+use super::importance;
 use super::queue::{AckOutcome, SentFrame, cost, is_redirected_backlog};
 
 struct Settlement<'a> {
@@ -65,7 +66,7 @@ impl Settlement<'_> {
 
     #[cold]
     fn refuse(&mut self, mut outbound: Outbound, why: i32) {
-        let lacks_space = why == Why::Full as i32 || why == marks::FULL_BUT_KEPT;
+        let lacks_space = why == Why::Full as i32 || why == Why::FullButKept as i32;
         let outcome = if lacks_space { Outcome::FullThere } else { Outcome::Full };
         if is_unrepeatable(&outbound) && outbound.share.as_ref().is_none_or(|it| !it.only_groups) {
             self.acked.refused.push(Outbound { ticket: None, share: None, ..outbound.clone() });
@@ -104,8 +105,8 @@ impl Settlement<'_> {
 fn peer_has_kept(outbound: &Outbound, why: i32) -> bool {
     match TicketKind::of(outbound.ticket) {
         _ if outbound.message.qos == Qos::AtMostOnce => false,
-        TicketKind::Accepted => marks::of(outbound) == marks::UNREPEATABLE,
-        TicketKind::Mqtt3 => why == marks::FULL_BUT_KEPT,
+        TicketKind::Accepted => importance::of(outbound) == Importance::Unrepeatable,
+        TicketKind::Mqtt3 => why == Why::FullButKept as i32,
         // The last event of a connection has such a ticket.
         TicketKind::Refusable => {
             is_sent_once(outbound.message.id) && outbound.share.as_ref().is_none_or(|it| !it.only_groups)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::PeerSet;
 use proto::peer::frame::Body;
@@ -96,10 +97,12 @@ async fn run_links(core: &Core, peer: &Peer) -> HandshakeError {
             // The peer has a new address.
             () = token.cancelled() => return Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()),
         };
-        let (control, messages) = opened?;
+        let (control, mut messages) = opened?;
+        let form = legacy::form_between(&core.parts.version, &control.welcome.version);
+        messages.writer.form = form;
         let (outbox_tx, outbox_rx) = mpsc::channel(OUTBOX_CAPACITY);
         outbox_tx.try_send(peer.pull_request(false)).map_err(io::Error::other)?;
-        peer.pending_requests.connect(outbox_tx);
+        peer.pending_requests.connect(outbox_tx, form);
         peer.accepts_probes.store(false, Ordering::Relaxed);
         core.record_silence(peer); // the peer's own link to this node may open later
         core.on_link_up(peer);

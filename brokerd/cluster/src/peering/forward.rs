@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Boxed, Service};
 use brokerd_base::router::{
@@ -21,7 +22,7 @@ use crate::members::partitions;
 use crate::messages::away::may_be_job;
 use crate::messages::batching::SendTime;
 use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
-use crate::messages::{inbound, marks};
+use crate::messages::{inbound, importance};
 use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
@@ -124,15 +125,14 @@ impl Core {
         };
         let mut messages = inbound::encode(&queued, self.time());
         for (message, outbound) in messages.iter_mut().zip(&queued) {
-            message.epoch = marks::of(outbound);
+            message.set_importance(importance::of(outbound));
             if let Some(share) = outbound.share.as_ref().filter(|share| !share.flooded.is_empty()) {
                 self.encode_flooded_peers(share.flooded, message);
             }
         }
-        if let Some(first) = messages.first_mut().filter(|_| is_backlog) {
-            first.epoch = marks::BACKLOG;
-        }
-        writer.push(self.parts.clock.now(), Body::Forward(proto::peer::Forward { number, ack, messages, may_wait }))?;
+        let mut forward = proto::peer::Forward { number, ack, messages, may_wait, is_backlog };
+        legacy::downgrade_forward(&mut forward, writer.form);
+        writer.push(self.parts.clock.now(), Body::Forward(forward))?;
         Ok(is_last)
     }
 

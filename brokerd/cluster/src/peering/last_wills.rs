@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ async fn stages_of_peers(core: &Core) -> Vec<u8> {
     let mut requests = JoinSet::new();
     for peer in core.all_peers() {
         requests.spawn(async move {
-            peer.pending_requests.request(&peer.name, Kind::StopStage, Bytes::new(), REQUEST_TIMEOUT).await
+            peer.pending_requests.request(&peer.name, Call::StopStage(<_>::default()), REQUEST_TIMEOUT).await
         });
     }
     requests.join_all().await.into_iter().filter_map(|answer| answer.ok()?.first().copied()).collect()

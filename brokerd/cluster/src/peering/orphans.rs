@@ -6,19 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use proto::peer::{Call, Forward};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Outbound, Outcome, PeerSlot};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
 use prost::Message as _;
-use proto::peer::Forward;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::links::long_bodies::MAX_LONG_BODY;
 use super::forward::settle_tickets;
 use crate::MemberState;
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
@@ -269,11 +268,11 @@ impl Core {
             return true;
         }
         let messages = inbound::encode(&plain, self.time());
-        let body = Bytes::from(Forward { messages, ..Forward::default() }.encode_to_vec());
+        let call = Call::Rematch(Forward { messages, ..Forward::default() });
         let own: Vec<SharedMessage> = plain.into_iter().map(|outbound| outbound.message).collect();
         // Send twice. The second wave finds a session that moved between two nodes during the first. Sessions drop
         // duplicates.
-        self.rematch_on_all_nodes(&body, &own).await && self.rematch_on_all_nodes(&body, &own).await
+        self.rematch_on_all_nodes(&call, &own).await && self.rematch_on_all_nodes(&call, &own).await
     }
 
     fn working_peers(&self) -> impl Iterator<Item = Arc<Peer>> {
@@ -282,12 +281,12 @@ impl Core {
         self.all_peers().into_iter().filter(move |peer| up.contains(peer.slot) && !held.contains(peer.slot))
     }
 
-    async fn rematch_on_all_nodes(&self, body: &Bytes, own: &[SharedMessage]) -> bool {
+    async fn rematch_on_all_nodes(&self, call: &Call, own: &[SharedMessage]) -> bool {
         let mut asked = JoinSet::new();
         for peer in self.working_peers() {
-            let body = body.clone();
+            let call = call.clone();
             asked.spawn(brokerd_base::boxed(async move {
-                peer.pending_requests.request(&peer.name, Kind::Rematch, body, TIMEOUT).await
+                peer.pending_requests.request(&peer.name, call, TIMEOUT).await
             }));
         }
         let mut is_kept = self.rematch_local(own.to_vec()).await;
@@ -305,8 +304,7 @@ impl Core {
     }
 
     /// Handles messages for a failed node, sent by a node that held them. The answer is one byte.
-    pub(crate) async fn on_rematch(&self, body: Bytes) -> Bytes {
-        let Ok(forward) = Forward::decode(body) else { return Bytes::new() };
+    pub(crate) async fn on_rematch(&self, forward: Forward) -> Bytes {
         let now = self.time();
         let read = |sent| inbound::decode(sent, now).ok().map(Arc::new);
         let messages: Vec<SharedMessage> = forward.messages.iter().filter_map(read).collect();

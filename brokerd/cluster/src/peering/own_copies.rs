@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use proto::peer::{Copies, Call};
 use brokerd_base::router::Outbound;
 use bytes::Bytes;
 use mqtt::MessageId;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::links::long_bodies::MAX_LONG_BODY;
 use super::unstored::{IDS_PER_PAGE, pause_after};
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::full_disk::{OwnMessage, Process};
 use crate::members::peer::Peer;
@@ -27,14 +27,6 @@ const COMMIT_TIME: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 256 << 10;
 
-#[derive(prost::Message)]
-struct Copies {
-    /// The process that has the messages in memory.
-    #[prost(uint64, tag = "1")]
-    generation: u64,
-    #[prost(message, repeated, tag = "2")]
-    messages: Vec<peer::Message>,
-}
 
 /// Runs until it is dropped.
 pub(super) async fn run(core: &Core) {
@@ -119,8 +111,7 @@ async fn send(core: &Core, peer: &Peer, process: &Process, mut messages: Vec<&mu
         let outbounds: Vec<Outbound> = page.iter().map(|one| one.outbound.clone()).collect();
         let copies = Copies { generation: core.generation(), messages: inbound::encode(&outbounds, core.time()) };
         peer.repeats.lock().record(copies.messages.iter().filter_map(repeats::key).collect(), process.1);
-        let body = copies.encode_to_vec().into();
-        if peer.pending_requests.request(&peer.name, Kind::KeepCopies, body, TIMEOUT).await.is_err() {
+        if peer.pending_requests.request(&peer.name, Call::KeepCopies(copies), TIMEOUT).await.is_err() {
             return;
         }
         page.iter_mut().for_each(|one| one.holder = Some(process.clone()));
@@ -136,8 +127,7 @@ fn page_length(messages: &[&mut OwnMessage]) -> usize {
     last.map_or(messages.len(), |last| last + 1)
 }
 
-pub(super) fn answer(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
-    let Copies { generation, messages } = Copies::decode(body).ok()?;
+pub(super) fn answer(core: &Core, peer: &Peer, Copies { generation, messages }: Copies) -> Option<Bytes> {
     let now = core.time();
     let messages = messages.iter().map(|sent| inbound::decode_kept(sent, now)).collect::<Option<Vec<_>>>()?;
     let (is_kept, _) = core.hot.with_queue(peer.slot, |queue| {

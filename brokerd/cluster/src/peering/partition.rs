@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::legacy::Form;
+use brokerd_base::legacy;
+use proto::peer::{LogPageRequest, Call};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{event_order, is_sent_once};
 use brokerd_base::router::{Forward, LogEntry, LogRead, NodeTag, Outbound};
@@ -15,7 +18,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::claims::wire::{decode_message_id, encode_message_id};
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::partitions;
 use crate::members::peer::Peer;
@@ -31,13 +33,6 @@ const PAGE_OVERHEAD: usize = 1_024;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Message)]
-struct LogPageRequest {
-    #[prost(message, optional, tag = "1")]
-    after: Option<Mark>,
-    #[prost(string, repeated, tag = "2")]
-    filters: Vec<String>,
-}
 
 #[derive(Message)]
 struct LogPage {
@@ -99,11 +94,14 @@ fn log_unacknowledged(core: &Core) {
 }
 
 /// Refuses until this node has the routes of the peer. Messages after the end of the log then reach it as usual.
-pub(super) fn handle_read(core: &Core, peer: &Peer, body: Bytes) -> Option<Bytes> {
-    let request = LogPageRequest::decode(body).ok().filter(|_| core.hot.is_in_sync(peer.slot, Instant::now()))?;
+pub(super) fn handle_read(core: &Core, peer: &Peer, request: LogPageRequest, form: Form) -> Option<Bytes> {
+    if !core.hot.is_in_sync(peer.slot, Instant::now()) {
+        return None;
+    }
     let max_message = MAX_LONG_BODY - PAGE_OVERHEAD;
     let (entries, next) = matching_entries(core, decode_message_id(request.after?)?, &request.filters, max_message)?;
-    let messages = encode_entries(core, &entries);
+    let mut messages = encode_entries(core, &entries);
+    legacy::downgrade_messages(&mut messages, form);
     let positions = entries.iter().map(|entry| encode_message_id(entry.position)).collect();
     Some(LogPage { messages, positions, next: next.map(encode_message_id) }.encode_to_vec().into())
 }
@@ -161,8 +159,8 @@ pub(super) async fn read(core: &Core, node: NodeTag, after: MessageId, filters: 
     let Some(peer) = core.all_peers().into_iter().find(|peer| NodeTag::of_name(&peer.name) == node) else {
         return LogRead::Unreachable;
     };
-    let request = LogPageRequest { after: Some(encode_message_id(after)), filters }.encode_to_vec().into();
-    let answer = peer.pending_requests.request(&peer.name, Kind::PartitionLog, request, READ_TIMEOUT).await;
+    let request = LogPageRequest { after: Some(encode_message_id(after)), filters };
+    let answer = peer.pending_requests.request(&peer.name, Call::PartitionLog(request), READ_TIMEOUT).await;
     match answer.ok().and_then(|body| decode(core, body, after)) {
         Some(page) => page,
         None if core.silence(&peer) < core.parts.settings.peer_timeout => LogRead::NotYet,

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use proto::peer::{Importance, Forward};
+use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{ClusterRegistry, is_delayed, is_sent_once, is_will, is_will_or_last_event};
 use brokerd_base::router::{OnDelivered, Outbound, Outcome};
-use proto::peer::Forward;
 use proto::peer::forward_refused::Why;
 
 use crate::members::core::Core;
 use crate::members::full_disk::{OwnCopies, is_disk_full};
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
-use crate::messages::{inbound, marks, repeats, replica};
+use crate::messages::{inbound, importance, repeats, replica};
 
 struct Frame<'a> {
     peer: &'a Arc<Peer>,
@@ -29,12 +30,14 @@ struct KeptIfFull {
     own_copies: Arc<OwnCopies>,
 }
 
-pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, forward: &Forward) {
+pub(super) fn receive(core: &Core, peer: &Arc<Peer>, generation: u64, mut forward: Forward) {
+    legacy::upgrade_forward(&mut forward);
+    let forward = &forward;
     if !peer.received.lock().accept(generation, forward.number, forward.ack) {
         return;
     }
     core.parts.counters.add(Counter::MessagesForwardReceived, forward.messages.len() as u64);
-    let is_backlog = forward.messages.first().is_some_and(|first| first.epoch == marks::BACKLOG);
+    let is_backlog = forward.is_backlog;
     let frame = Frame { peer, generation, forward, is_backlog, keeps_mqtt3: keeps_mqtt3_messages(core, peer, forward) };
     let (messages, kept) = frame.decode(core);
     let here = LocalContext {
@@ -81,7 +84,7 @@ impl<'a> Frame<'a> {
                 Ok(_) if is_backlog && peer.repeats.lock().is_repeat(sent, generation) => {}
                 Ok(message) if is_duplicate(core, &message, sent) => {}
                 Ok(mut message) => {
-                    let is_marked = sent.epoch == marks::UNREPEATABLE || sent.epoch == marks::MQTT3 && keeps_mqtt3;
+                    let is_marked = sent.importance() == Importance::Unrepeatable || sent.importance() == Importance::Mqtt3 && keeps_mqtt3;
                     if is_marked {
                         message.mark_unrepeatable();
                     }
@@ -133,7 +136,7 @@ impl<'a> Frame<'a> {
                 let mut received = peer.received.lock();
                 if outcome.is_refusal() {
                     let why = match outcome {
-                        Outcome::FullThere if keeps_mqtt3 => marks::FULL_BUT_KEPT,
+                        Outcome::FullThere if keeps_mqtt3 => Why::FullButKept.into(),
                         Outcome::FullThere => Why::Full.into(),
                         _ => Why::StoreDown.into(),
                     };
@@ -151,7 +154,7 @@ impl<'a> Frame<'a> {
 /// store takes nothing, because it is full for that peer too.
 fn keeps_mqtt3_messages(core: &Core, peer: &Peer, forward: &Forward) -> bool {
     let Some(store) = core.replica.keeper.as_ref().filter(|_| !core.parts.mode.has_database()) else { return false };
-    forward.messages.iter().any(|sent| sent.epoch == marks::MQTT3)
+    forward.messages.iter().any(|sent| sent.importance() == Importance::Mqtt3)
         && !store.is_down()
         && peer.mqtt3_allowance.admit(&forward.messages, store.is_full(), core.parts.settings.offline_queue)
 }

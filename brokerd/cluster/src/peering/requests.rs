@@ -3,70 +3,80 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use brokerd_base::legacy::Form;
+use brokerd_base::legacy;
+use proto::peer::{Call, Request, Response};
 use brokerd_base::registry::{Boxed, LocalSessions, Service};
 use bytes::Bytes;
-use proto::peer::{Request, Response};
 use tokio::time::Instant;
 
+use crate::links::{storm, long_bodies};
 use super::retained;
 use crate::links::frames::MAX_BODY;
-use crate::links::long_bodies;
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
 use crate::members::peer::Peer;
 use crate::{AskError, claims};
 
-/// Answers a request within its deadline. Refuses it if its kind has no handler, the deadline passes, or the answer is
-/// too long for a link.
-pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, mut request: Request) -> Response {
-    let refused = Response { id: request.id, refused: true, ..Response::default() };
-    let deadline = Duration::from_millis(u64::from(request.deadline_ms));
-    let requests = &peer.pending_requests;
-    if request.kind == Kind::Long as u32 {
-        let fetched = Box::pin(long_bodies::fetch(requests, &peer.name, request.body, deadline)).await;
-        let Some((kind, body)) = fetched else { return refused };
-        request.kind = kind;
-        request.body = body;
+/// Answers a request within its deadline. Declines it if it is unknown or has no handler. Refuses it if the deadline
+/// passes, or if the answer is too long for a link. Also returns [`storm::may_wait`].
+pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, request: Request) -> (Response, bool) {
+    let empty = Response { id: request.id, ..Response::default() };
+    let (refused, declined) = (|| Response { refused: true, ..empty.clone() }, || Response { refused: true, declined: true, ..empty.clone() });
+    let (deadline, requests) = (Duration::from_millis(request.deadline_ms.into()), &peer.pending_requests);
+    let mut decoded = legacy::decode_call(request.legacy_kind, request.body);
+    if let Some((Call::Long(long), _)) = decoded {
+        let fetched = Box::pin(long_bodies::fetch(requests, &peer.name, long, deadline)).await;
+        decoded = fetched.and_then(|body| legacy::decode_call(long.legacy_kind, body));
     }
+    let Some((call, answer)) = decoded else { return (declined(), false) };
+    let may_wait = storm::may_wait(&call);
     let work = async {
-        if request.kind == Kind::Claims as u32 {
-            return Some(handlers.claims.upgrade()?.handle(&peer.name, request.body).await);
+        if let Call::Claims(_) = call {
+            return handlers.claims.upgrade()?.answer(&peer.name, call).await;
         }
         // Boxed, because each of the many claims has a task of this size.
-        Box::pin(answer_other(&handlers, core, peer, request.kind, request.body)).await
+        Box::pin(answer_other(&handlers, core, peer, call, answer.form)).await
     };
-    let Ok(Some(body)) = tokio::time::timeout(deadline, work).await else { return refused };
-    if body.len() <= MAX_BODY {
-        return Response { id: request.id, body, refused: false };
-    }
-    if requests.fits(&peer.name, request.kind, body.len())
-        && let Some(offer) = requests.offers.add(request.kind, body)
-    {
-        let body = offer.reference();
-        tokio::spawn(brokerd_base::boxed(offer.keep(deadline)));
-        return Response { body, ..refused };
-    }
-    refused
+    let response = match tokio::time::timeout(deadline, work).await.map(|body| answer.encode(body)) {
+        Ok(Some(body)) if body.len() <= MAX_BODY => Response { body, ..empty.clone() },
+        Ok(Some(body)) if requests.fits(&peer.name, body.len()) => requests.offers.add(0, body).map_or_else(refused, |offer| {
+            let response = Response { long: Some(offer.reference()), ..empty.clone() };
+            tokio::spawn(brokerd_base::boxed(offer.keep(deadline)));
+            legacy::downgrade_response(response, answer.form)
+        }),
+        Ok(None) => declined(),
+        Ok(Some(_)) | Err(_) => refused(),
+    };
+    (response, may_wait)
 }
 
-async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, kind: u32, body: Bytes) -> Option<Bytes> {
-    match kind {
-        kind if kind == Kind::Admin as u32 => Some(handlers.admin.as_ref()?.answer(body).await),
-        kind if kind == Kind::Handoff as u32 => Some(handlers.handoff.as_ref()?.answer(body).await),
-        kind if kind == Kind::Handover as u32 => Some(handlers.handover.as_ref()?.answer(body).await),
-        kind if kind == Kind::Retained as u32 => retained::answer(core, peer, body).await,
-        kind if kind == Kind::Rematch as u32 => Some(core.on_rematch(body).await),
-        kind if kind == Kind::Identities as u32 => Some(handlers.identities.as_ref()?.answer(body).await),
-        kind if kind == Kind::PartitionLog as u32 => super::partition::handle_read(core, peer, body),
-        kind if kind == Kind::BacklogStored as u32 => Some(super::unstored::answer(core, peer, body).await),
-        kind if kind == Kind::Unwritten as u32 => super::unstored::answer_unwritten(core, peer, &body).await,
-        kind if kind == Kind::KeepCopies as u32 => super::own_copies::answer(core, peer, body),
-        kind if kind == Kind::DiskFull as u32 => Some(super::stop_order::answer(peer, &body)),
-        kind if kind == Kind::StopStage as u32 => Some(super::last_wills::answer(core)),
-        kind if kind == Kind::Roster as u32 => Some(super::roster::answer(core, body)),
-        kind if kind == Kind::Part as u32 => peer.pending_requests.offers.part(body),
-        _ => None,
+async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, call: Call, form: Form) -> Option<Bytes> {
+    match call {
+        Call::Admin(_) | Call::Query(_) => handlers.admin.as_ref()?.answer(call).await,
+        Call::Claims(_) | Call::SessionBatch(_) | Call::Wills(_) | Call::SharedBarrier(_) => {
+            handlers.claims.upgrade()?.answer(&peer.name, call).await
+        }
+        Call::Users(_) | Call::Rules(_) | Call::Settings(_) => handlers.tables.as_ref()?.answer(call).await,
+        Call::ViewControl(_)
+        | Call::Raft(_)
+        | Call::ReplicaChunk(_)
+        | Call::DuplicateCheck(_)
+        | Call::Replay(_)
+        | Call::ReplicaFilters(_)
+        | Call::ClientFilter(_) => handlers.handoff.as_ref()?.answer(call).await,
+        Call::Handover(_) => handlers.handover.as_ref()?.answer(call).await,
+        Call::Retained(ask) => retained::answer(core, peer, ask, form).await,
+        Call::Rematch(forward) => Some(core.on_rematch(forward).await),
+        Call::PartitionLog(request) => super::partition::handle_read(core, peer, request, form),
+        Call::Roster(report) => Some(super::roster::answer(core, report)),
+        Call::BacklogStored(and_log) => Some(super::unstored::answer(core, peer, and_log).await),
+        Call::Unwritten(ids) => super::unstored::answer_unwritten(core, peer, &ids).await,
+        Call::KeepCopies(copies) => super::own_copies::answer(core, peer, copies),
+        Call::DiskFull(is_stopping) => Some(super::stop_order::answer(peer, is_stopping)),
+        Call::StopStage(_) => Some(super::last_wills::answer(core)),
+        Call::Part(request) => peer.pending_requests.offers.part(request),
+        Call::Long(_) => None,
     }
 }
 
@@ -78,11 +88,11 @@ const RESTART_GRACE: Duration = Duration::from_secs(1);
 pub(crate) struct ClaimLinks(pub(crate) Weak<Core>);
 
 impl claims::Peers for ClaimLinks {
-    fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
+    fn request(&self, node: &str, call: Call, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
         let (peer, node) = (self.0.upgrade().and_then(|core| core.peer(node)), node.to_owned());
         Box::pin(async move {
             match peer {
-                Some(peer) => peer.pending_requests.request(&node, Kind::Claims, body, deadline).await,
+                Some(peer) => peer.pending_requests.request(&node, call, deadline).await,
                 None => Err(AskError::NotUp(node)),
             }
         })
@@ -202,10 +212,10 @@ impl Core {
 
     /// Reports that a request arrived after its deadline.
     pub(crate) fn record_missed_deadline(&self, request: &Request) {
-        if request.kind == Kind::Claims as u32
+        if let Some((Call::Claims(request), _)) = legacy::decode_call(request.legacy_kind, request.body.clone())
             && let Some(claims) = self.handlers.read().claims.upgrade()
         {
-            claims.record_late_request(request.body.clone());
+            claims.record_late_request(request);
         }
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use proto::peer::Call;
 use bytes::Bytes;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::generations::Generations;
 use crate::members::peer::Peer;
@@ -29,7 +29,7 @@ struct Report {
 pub(super) async fn exchange<T>(core: &Core, peer: &Peer) -> T {
     loop {
         while is_needed(core, peer) {
-            if let Ok(answer) = peer.pending_requests.request(&peer.name, Kind::Roster, report(core), TIMEOUT).await {
+            if let Ok(answer) = peer.pending_requests.request(&peer.name, Call::Roster(report(core)), TIMEOUT).await {
                 apply(core, answer);
                 break;
             }

@@ -193,15 +193,15 @@ fn answer_request(
         return;
     }
     let (handlers, core, peer) = (core.handlers.read().clone(), core.clone(), peer.clone());
-    let (outbox_tx, urgent, kind) = (outbox.outbox_tx.clone(), outbox.urgent.clone(), request.kind);
+    let (outbox_tx, urgent) = (outbox.outbox_tx.clone(), outbox.urgent.clone());
     answering.spawn(brokerd_base::boxed(async move {
         // A sender also gives up before the deadline, when it closes its link. The end of the link aborts this task.
         if late_ms >= LATE_REQUEST_MS {
             tokio::time::sleep(READ_AHEAD).await;
         }
-        let response = requests::dispatch(handlers, &core, &peer, request).await;
+        let (response, may_wait) = requests::dispatch(handlers, &core, &peer, request).await;
         outbox_tx.send(Body::Response(response)).await.ok();
-        if is_urgent(kind, &outbox_tx) {
+        if is_urgent(may_wait, &outbox_tx) {
             urgent.notify_one();
         }
     }));
@@ -287,7 +287,7 @@ async fn serve_messages(core: &Core, peer: &Arc<Peer>, generation: u64, mut read
         while (0..workers).any(|worker| core.parts.mailboxes.is_full(worker)) {
             core.parts.mailboxes.drained().await;
         }
-        receive(core, peer, generation, &forward);
+        receive(core, peer, generation, forward);
     }
     Ok(())
 }

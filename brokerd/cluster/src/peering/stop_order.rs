@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::registry::Service;
 use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::full_disk::{FullDiskReport, is_disk_full};
 use crate::members::peer::Peer;
@@ -36,19 +36,18 @@ pub(super) async fn run(core: &Core) {
 async fn report(core: &Core, is_stopping: bool) {
     let mut requests = JoinSet::new();
     for peer in core.all_peers() {
-        let body = vec![u8::from(is_stopping)].into();
         requests.spawn(async move {
-            peer.pending_requests.request(&peer.name, Kind::DiskFull, body, REQUEST_TIMEOUT).await
+            peer.pending_requests.request(&peer.name, Call::DiskFull(is_stopping), REQUEST_TIMEOUT).await
         });
     }
     // A peer that misses the report only stops earlier.
     while requests.join_next().await.is_some() {}
 }
 
-pub(super) fn answer(peer: &Peer, body: &[u8]) -> Bytes {
+pub(super) fn answer(peer: &Peer, is_stopping: bool) -> Bytes {
     let generation = peer.status.lock().generation;
     let mut last = peer.full_disk.lock();
-    let is_stopping = body == [1] || last.is_some_and(|last| last.generation == generation && last.is_stopping);
+    let is_stopping = is_stopping || last.is_some_and(|last| last.generation == generation && last.is_stopping);
     *last = Some(FullDiskReport { at: Instant::now(), generation, is_stopping });
     Bytes::new()
 }

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::metrics::Counter;
 use bytes::{Buf, BufMut, Bytes};
 use mqtt::MessageId;
 use tokio::time::Instant;
 
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::queue::SentFrame;
@@ -70,7 +70,7 @@ async fn forget_finished(core: &Core, peer: &Peer, last: u64) {
     let (ids, _) = core.hot.with_queue(peer.slot, |queue| queue.unstored_ids());
     let mut finished = BTreeSet::new();
     for page in ids.chunks(IDS_PER_PAGE) {
-        let Ok(answer) = peer.pending_requests.request(&peer.name, Kind::Unwritten, encode_ids(page), TIMEOUT).await else { break };
+        let Ok(answer) = peer.pending_requests.request(&peer.name, Call::Unwritten(encode_ids(page)), TIMEOUT).await else { break };
         finished.extend(page.iter().zip(answer).filter(|(_, byte)| *byte == 0).map(|(id, _)| *id));
     }
     if !finished.is_empty() {
@@ -117,7 +117,7 @@ fn decode_ids(bytes: &[u8]) -> Option<Vec<MessageId>> {
 
 /// See [`brokerd_base::registry::LocalSessions::has_stored_backlog`].
 pub(crate) async fn has_stored(peer: &Peer, and_log: bool) -> bool {
-    let answer = peer.pending_requests.request(&peer.name, Kind::BacklogStored, encode(and_log), TIMEOUT).await;
+    let answer = peer.pending_requests.request(&peer.name, Call::BacklogStored(and_log), TIMEOUT).await;
     answer.is_ok_and(|answer| answer == encode(true))
 }
 
@@ -132,8 +132,7 @@ pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) ->
     }
 }
 
-pub(super) async fn answer(core: &Core, peer: &Peer, body: Bytes) -> Bytes {
-    let and_log = body == encode(true);
+pub(super) async fn answer(core: &Core, peer: &Peer, and_log: bool) -> Bytes {
     if !and_log {
         let generation = peer.status.lock().generation;
         peer.repeats.lock().forget_confirmed(generation);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use brokerd_base::legacy;
 use brokerd_base::registry::Service;
 use brokerd_base::router::Outbound;
 use bytes::Bytes;
@@ -10,20 +11,12 @@ use mqtt::message::SharedMessage;
 use tokio::time::Instant;
 
 use super::Cluster;
-use crate::links::requests::Kind;
 use crate::members::peer::Peer;
 use crate::messages::queue::Queue;
 use crate::messages::replica;
 use crate::{AskError, Contact, Departure, Process, RequestHandler};
 
 impl Cluster {
-    /// Sends a request about views or replicas.
-    ///
-    /// # Errors
-    /// Like [`Self::ask`], and if the other node has no replicas.
-    pub async fn ask_handoff(&self, node: &str, request: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        self.request(node, Kind::Handoff, request, deadline).await
-    }
 
     pub fn answer_handoff_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().handoff = Some(answer);
@@ -59,6 +52,7 @@ impl Cluster {
                 process: Process { name: peer.name.to_string(), generation: status.generation },
                 ip: status.address.ip(),
                 is_linked: status.unlinked_since.is_none(),
+                form: legacy::form_between(&self.shared.core.parts.version, &status.version),
                 is_down: status.down_since.is_some(),
                 has_ended: status.has_stopped(&peer.name),
                 replicates: status.own_row(&peer.name).map(|row| row.replicates),

@@ -7,7 +7,6 @@ use bytes::Bytes;
 
 use crate::peering::{last_wills, stop_order};
 use super::Cluster;
-use crate::links::requests::Kind;
 use crate::{AskError, RequestHandler};
 
 impl Cluster {
@@ -15,11 +14,6 @@ impl Cluster {
         self.shared.core.handlers.write().handover = Some(handler);
     }
 
-    /// # Errors
-    /// The node is silent.
-    pub async fn request_handover(&self, node: &str, body: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        self.request(node, Kind::Handover, body, deadline).await
-    }
 
     /// Whether another node answers that it is not stopping.
     pub async fn has_running_peer(&self) -> bool {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::ClusterMode;
 use brokerd_base::alarms::Board;
 use brokerd_base::metrics::Metrics;
@@ -42,7 +43,6 @@ use super::secret::Ring;
 use super::{AskError, RequestHandler, discovery};
 use crate::links::identity::{Identity, IdentityError};
 use crate::links::port::PeerListener;
-use crate::links::requests::Kind;
 use crate::members::core::{Core, Dependencies};
 use crate::messages::hot::SharedCounters;
 use crate::messages::replica::{RetainedParts, RetainedReplica};
@@ -234,35 +234,25 @@ impl Cluster {
         }
     }
 
-    /// Sends a request to the management API of another node.
+    /// Sends a request to another node, and returns its encoded answer.
     ///
     /// # Errors
-    /// If the node is not up, or does not answer in time.
-    pub async fn ask(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        self.request(node, Kind::Admin, question, deadline).await
+    /// If the node is not up, declines, or does not answer in time.
+    pub async fn ask(&self, node: &str, call: Call, deadline: Duration) -> Result<Bytes, AskError> {
+        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
+        peer.pending_requests.request(node, call, deadline).await
     }
 
-    async fn request(&self, node: &str, kind: Kind, body: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        let peer = self.shared.core.peer(node).ok_or_else(|| AskError::NotUp(node.to_owned()))?;
-        peer.pending_requests.request(node, kind, body, deadline).await
-    }
 
     /// Sets the handler for requests from other nodes' management APIs.
     pub fn answer_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().admin = Some(answer);
     }
 
-    /// Sends a request about the table of identities.
-    ///
-    /// # Errors
-    /// Like [`Self::ask`].
-    pub async fn ask_identities(&self, node: &str, question: Bytes, deadline: Duration) -> Result<Bytes, AskError> {
-        self.request(node, Kind::Identities, question, deadline).await
-    }
 
-    /// Sets the handler for requests about the table of identities.
-    pub fn answer_identities_with(&self, answer: Arc<dyn RequestHandler>) {
-        self.shared.core.handlers.write().identities = Some(answer);
+    /// Sets the handler for requests about the replicated tables.
+    pub fn answer_tables_with(&self, answer: Arc<dyn RequestHandler>) {
+        self.shared.core.handlers.write().tables = Some(answer);
     }
 
     /// Whether this node has links to another one.

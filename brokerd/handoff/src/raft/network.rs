@@ -88,7 +88,7 @@ impl Call {
 impl Handoff {
     pub(crate) async fn on_raft(self: &Arc<Self>, request: &Bytes) -> Option<Bytes> {
         let Request { group, directory, call, view } =
-            wire::read_json(wire::RAFT, request).filter(|it: &Request| it.call.is_valid())?;
+            serde_json::from_slice(request).ok().filter(|it: &Request| it.call.is_valid())?;
         // The logs of two lines have different entries under the same ids.
         if self.view().zip(view).is_some_and(|(own, theirs)| own.has_diverged_from(&theirs)) {
             return None;
@@ -101,24 +101,24 @@ impl Handoff {
                     // A coordinator has found no usable leader, so the election need not wait for the lease of the last
                     // one. That lease only protects reads, and nobody reads from Raft.
                     request.leadership_transfer_from = Some(raft.metrics().borrow().vote);
-                    wire::encode_json(wire::RAFT, &raft.vote(request).await.ok()?)
+                    wire::encode_json(&raft.vote(request).await.ok()?)
                 }
                 Call::Append(request) => {
                     let result = raft.append_entries(request).await.ok()?.map_err(|error| match error {
                         AppendError::Conflict { log_id, .. } => Refusal::Conflict(log_id),
                         AppendError::HigherVote(vote) => Refusal::HigherVote(vote),
                     });
-                    wire::encode_json(wire::RAFT, &result)
+                    wire::encode_json(&result)
                 }
                 // The leader of another line may not have sent its view yet. openraft would panic.
                 Call::Snapshot(_, meta, _) if instance.storage.contradicts(&meta) => return None,
                 Call::Snapshot(vote, meta, chosen) => {
                     let snapshot = Snapshot { meta, snapshot: *chosen };
-                    wire::encode_json(wire::RAFT, &raft.install_full_snapshot(vote, snapshot).await.ok()?)
+                    wire::encode_json(&raft.install_full_snapshot(vote, snapshot).await.ok()?)
                 }
                 Call::Submit(next, nodes) => {
                     *instance.peers.names.lock() = nodes;
-                    wire::encode_json(wire::RAFT, &instance.decide(group, *next).await?)
+                    wire::encode_json(&instance.decide(group, *next).await?)
                 }
             })
         };
@@ -164,10 +164,10 @@ impl Peer {
         let silent = || Unreachable::new(&io::Error::other("no answer"));
         let handoff = self.peers.handoff.upgrade().ok_or_else(silent)?;
         let request = Request { group: self.peers.group, directory: self.directory, call, view: handoff.view() };
-        let request = wire::encode_json(wire::RAFT, &request);
+        let request = proto::peer::Call::Raft(wire::encode_json(&request));
         let name = self.peers.names.lock().get(&self.directory).unwrap_or(&self.name).clone();
         let answer = handoff.parts.network.ask(&name, request, timeouts::REQUEST_TIMEOUT).await;
-        answer.and_then(|answer| wire::read_json(wire::RAFT, &answer)).ok_or_else(silent)
+        answer.and_then(|answer| serde_json::from_slice(&answer).ok()).ok_or_else(silent)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_access::auth::{Access, Loaded};
 use brokerd_admin::drain::{Drain, DrainParts, HandOver};
 use brokerd_admin::grpc::{self, LocalParts, NodeInfo, Nodes, Outside, StoredData, ThisNode};
@@ -30,7 +31,7 @@ impl Nodes for modes::Member {
         self.handoff()?.view()
     }
 
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
+    fn ask<'a>(&'a self, node: &'a str, question: Call, timeout: Duration) -> Boxed<'a, Result<Bytes, AskError>> {
         Box::pin(self.cluster.ask(node, question, timeout))
     }
 

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use store::legacy::Form;
 use anyhow::Context;
 use brokerd_base::blocking;
 use brokerd_base::datadir::DataDir;
@@ -65,7 +66,7 @@ pub(super) fn delete(data: &DataDir) {
 
 pub(super) async fn save(data: Arc<DataDir>, rows: Vec<Delayed>) {
     let count = rows.len();
-    let write = async { anyhow::Ok(blocking(move || data.write(FILE, &encode_delayed_file(&rows))).await??) };
+    let write = async { anyhow::Ok(blocking(move || data.write(FILE, &encode_delayed_file(&rows, Form::Typed))).await??) };
     match tokio::time::timeout(WRITE_TIMEOUT, write).await.context("the disk does not answer").flatten() {
         Ok(()) => {
             tracing::warn!(count, "saved wills that the database lacks: start this node again, and keep its data")

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::registry::{Boxed, Candidate, LocalSessions, Replayed, Service};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
@@ -149,10 +150,10 @@ fn on_disk(config: &Config) -> DiskReplicas {
 struct HandoffResponder(Weak<Handoff>);
 
 impl RequestHandler for HandoffResponder {
-    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+    fn answer(&self, call: Call) -> Boxed<'_, Option<Bytes>> {
         match self.0.upgrade() {
-            Some(handoff) => Box::pin(handoff.answer(question)),
-            None => Box::pin(std::future::ready(Bytes::new())),
+            Some(handoff) => Box::pin(handoff.answer(call)),
+            None => Box::pin(std::future::ready(None)),
         }
     }
 }
@@ -263,9 +264,9 @@ impl Network for Node {
 
     fn contacts(&self) -> Vec<Contact> {
         let convert = |contact| {
-            let cluster::Contact { process, ip, is_linked, is_down, has_ended, replicates } = contact;
+            let cluster::Contact { process, ip, is_linked, is_down, has_ended, replicates, form } = contact;
             let Process { name, generation } = process;
-            Contact { name, generation, is_linked, is_down, has_ended, ip, replicates }
+            Contact { name, generation, is_linked, is_down, has_ended, ip, replicates, form }
         };
         self.cluster.contacts().into_iter().map(convert).collect()
     }
@@ -282,8 +283,8 @@ impl Network for Node {
         self.cluster.misses_member()
     }
 
-    fn ask<'a>(&'a self, node: &'a str, request: Bytes, deadline: Duration) -> Boxed<'a, Option<Bytes>> {
-        Box::pin(async move { self.cluster.ask_handoff(node, request, deadline).await.ok() })
+    fn ask<'a>(&'a self, node: &'a str, request: Call, deadline: Duration) -> Boxed<'a, Option<Bytes>> {
+        Box::pin(async move { self.cluster.ask(node, request, deadline).await.ok() })
     }
 
     fn set_service(&self, service: Service) {

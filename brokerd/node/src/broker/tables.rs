@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::identities::Ask;
+use proto::peer::Call;
 use brokerd_access::identities::{self, Identities, Peers};
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{Cluster, Member, MemberState, RequestHandler};
@@ -26,7 +28,7 @@ pub(super) fn share_with_cluster(base: &NodeParts, cluster: &Cluster) {
     users.iter().for_each(|users| users.share_with(peers(cluster, Table::Users)));
     rules.share_with(peers(cluster, Table::Rules));
     settings.share_with(peers(cluster, Table::Settings));
-    cluster.answer_identities_with(Arc::new(TableResponder { users, rules, settings }));
+    cluster.answer_tables_with(Arc::new(TableResponder { users, rules, settings }));
 }
 
 struct ClusterPeers {
@@ -49,14 +51,14 @@ impl Peers for ClusterPeers {
         live.into_iter().map(|member| member.name).collect()
     }
 
-    fn ask<'a>(&'a self, node: &'a str, question: Bytes, timeout: Duration) -> Boxed<'a, Result<Bytes, String>> {
-        let question = match self.table {
-            Table::Users => question,
-            Table::Rules => identities::rules::wrap(&question),
-            Table::Settings => identities::settings::wrap(&question),
-        };
+    fn ask<'a>(&'a self, node: &'a str, question: Ask, timeout: Duration) -> Boxed<'a, Result<Bytes, String>> {
+        let call = match self.table {
+Table::Users => Call::Users(question),
+Table::Rules => Call::Rules(question),
+Table::Settings => Call::Settings(question),
+};
         Box::pin(async move {
-            self.cluster.ask_identities(node, question, timeout).await.map_err(|_| "it does not answer".to_owned())
+            self.cluster.ask(node, call, timeout).await.map_err(|_| "it does not answer".to_owned())
         })
     }
 
@@ -74,18 +76,15 @@ struct TableResponder {
 }
 
 impl RequestHandler for TableResponder {
-    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
+    fn answer(&self, call: Call) -> Boxed<'_, Option<Bytes>> {
         Box::pin(async move {
-            if let Some(question) = identities::rules::unwrap(&question) {
-                return self.rules.answer(question).await;
-            }
-            if let Some(question) = identities::settings::unwrap(&question) {
-                return self.settings.answer(question).await;
-            }
-            match &self.users {
-                Some(identities) => identities.answer(question).await,
-                None => identities::disabled_response(),
-            }
+            Some(match (call, &self.users) {
+                (Call::Rules(question), _) => self.rules.answer(question).await,
+                (Call::Settings(question), _) => self.settings.answer(question).await,
+                (Call::Users(question), Some(users)) => users.answer(question).await,
+                (Call::Users(_), None) => identities::disabled_response(),
+                _ => return None,
+            })
         })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_cluster::AskError;
 use brokerd_engine::worker::TenantUsage;
 use prost::Message;
@@ -32,7 +33,7 @@ async fn ask(
         }
         let nodes = this.nodes().ok_or_else(|| silent(AskError::NotUp(node.to_owned())))?;
         let request = QueryRequest { question: Some(Question::Tenants(page)), ..QueryRequest::default() };
-        let bytes = nodes.ask(node, request.encode_to_vec().into(), timeout).await.map_err(silent)?;
+        let bytes = nodes.ask(node, Call::Query(request.into()), timeout).await.map_err(silent)?;
         match QueryReply::decode(bytes).map(|reply| reply.answer) {
             Ok(Some(Answer::Tenants(tenants))) => Ok(tenants),
             Ok(Some(Answer::Error(why))) => Err(failure(why, true)),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_engine::worker::{ConnectionQuestion, ConnectionUsage};
 use prost::Message;
 use proto::admin::query_reply::Answer;
@@ -55,7 +56,7 @@ async fn ask_page(this: Arc<ThisNode>, peers: Vec<String>, questions: Vec<Connec
         clients.rows.push(row);
     }
     let request = QueryRequest { question: Some(Question::TenantClients(clients)), ..QueryRequest::default() };
-    let request = bytes::Bytes::from(request.encode_to_vec());
+    let request = Call::Query(request.into());
     let mut asking = JoinSet::new();
     for peer in peers {
         let (this, request) = (this.clone(), request.clone());

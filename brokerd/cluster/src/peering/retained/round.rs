@@ -5,20 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use proto::peer::{Call, RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage, RetainedState, retained_answer, retained_ask};
 use brokerd_base::metrics::Counter;
 use brokerd_base::retain::{BUCKETS, Buckets, Change, Content, Head, Stamp};
 use bytes::Bytes;
 use platform::hash::HashMap;
 use prost::Message as _;
-use proto::peer::{
-    RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage,
-    RetainedState, retained_answer, retained_ask,
-};
 use tokio::time::Instant;
 
 use super::answer::{MAX_ANSWER_BYTES, MAX_TOPICS};
 use crate::AskError;
-use crate::links::requests::Kind;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
@@ -292,7 +288,7 @@ async fn compare(peer: &Peer, total: u64) -> Result<RetainedState, RoundError> {
 }
 
 async fn send_request(peer: &Peer, what: retained_ask::What) -> Result<retained_answer::What, RoundError> {
-    let body = RetainedAsk { what: Some(what) }.encode_to_vec().into();
-    let answer = peer.pending_requests.request(&peer.name, Kind::Retained, body, TIMEOUT).await?;
+    let call = Call::Retained(RetainedAsk { what: Some(what) });
+    let answer = peer.pending_requests.request(&peer.name, call, TIMEOUT).await?;
     RetainedAnswer::decode(answer).ok().and_then(|answer| answer.what).ok_or(RoundError::Invalid)
 }

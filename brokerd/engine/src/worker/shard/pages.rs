@@ -28,6 +28,7 @@ pub(crate) struct DraftPage {
     /// Whether the store is known to have its messages.
     pub(crate) is_stored: bool,
     pub(crate) clock: Reading,
+    pub(crate) form: store::legacy::Form,
 }
 
 impl Shard {
@@ -94,7 +95,7 @@ impl Shard {
         };
         let is_member = ended_members::may_have_jobs(self, slot);
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
-        Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock })
+        Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock, form: fetch.form })
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many
@@ -105,7 +106,7 @@ impl Shard {
             let mut record = Vec::new();
             let mut whole = self.members.record_of(entry, slot, self.authorizer.policy(), clock);
             self.indexing.remove_unchecked(entry.handle(slot), &mut whole.subscriptions);
-            store::encode_session(&whole, &mut record);
+            store::encode_session_as(&whole, fetch.form, &mut record);
             record.into()
         };
         let record = self.takeovers.encoded_record(&fetch.client_id, fetch.offset, write);

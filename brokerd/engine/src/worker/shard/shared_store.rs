@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use store::legacy::Form;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::{OnDelivered, Outcome};
@@ -153,7 +154,7 @@ impl Shard {
             let (relayed, jobs) = relays.entry(copy.sid).or_insert_with(|| {
                 (Relayed { client_id: copy.client_id.clone(), sid: copy.sid.0, entries: Vec::new() }, Vec::new())
             });
-            relayed.entries.push(encode_entry(&copy.entry));
+            relayed.entries.push(encode_entry(&copy.entry, Form::Typed));
             if let (Some(group), Body::Inline(job)) = (copy.group, copy.entry.body) {
                 jobs.push((group, job));
             }

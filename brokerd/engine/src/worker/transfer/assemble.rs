@@ -46,6 +46,7 @@ impl<'a> SessionBuilder<'a> {
 
     pub(crate) fn next_fetch(&self) -> Fetch {
         Fetch {
+            form: <_>::default(),
             client_id: self.client_id.clone(),
             epoch: self.epoch,
             after: self.last_seq(),

@@ -123,7 +123,7 @@ impl SessionFetcher {
 
     pub(crate) fn new_fetch(&self, after: u64) -> Fetch {
         let (client_id, epoch) = (self.client_id.clone(), self.epoch);
-        Fetch { client_id, epoch, after, is_head: false, is_drained: false, offset: 0 }
+        Fetch { client_id, epoch, after, is_head: false, is_drained: false, offset: 0, form: <_>::default() }
     }
 
     pub(crate) async fn fetch_page(

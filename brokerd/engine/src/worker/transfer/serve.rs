@@ -68,7 +68,7 @@ async fn fill_page(shard: &ShardHandle, client_id: &str, mut draft: DraftPage, o
         }
         return Fetched::Busy; // the other node asks again until its deadline
     }
-    let DraftPage { mut page, messages, has_more, clock, .. } = draft;
+    let DraftPage { mut page, messages, has_more, clock, form, .. } = draft;
     let (mut room, mut is_cut, mut lost) = (PAGE_BYTES - page.record.len(), false, 0);
     for (message, body) in messages {
         let (packet_id, is_released) = match message.stage {
@@ -76,7 +76,7 @@ async fn fill_page(shard: &ShardHandle, client_id: &str, mut draft: DraftPage, o
             Stage::Sent(id) => (id.get(), false),
             Stage::Released(id) => (id.get(), true),
         };
-        let encode = |delivery| records::encode_entry(&records::to_entry(delivery, || clock));
+        let encode = |delivery| records::encode_entry(&records::to_entry(delivery, || clock), form);
         let entry = split.take().or_else(|| body.map(encode)).unwrap_or_default();
         if entry.is_empty() && !is_released {
             lost += 1;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use store::legacy::Form;
 use brokerd_base::boxed;
 use store::{Delayed, decode_delayed_file, encode_delayed_file};
 
@@ -21,7 +22,7 @@ impl Handover {
 
     async fn send_delayed(&self, node: &str, rows: Vec<Delayed>) -> bool {
         self.cluster.as_ref().is_some_and(brokerd_cluster::Cluster::is_draining)
-            && self.send(node, Item::Delayed(encode_delayed_file(&rows))).await == Answer::Taken
+            && self.send(node, Item::Delayed(encode_delayed_file(&rows, Form::Typed).into())).await == Answer::Taken
     }
 
     pub(super) async fn receive_delayed(&self, bytes: &[u8], clock_offset: i64) -> Option<Answer> {

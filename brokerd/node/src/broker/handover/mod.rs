@@ -9,6 +9,8 @@ mod superseded;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use proto::peer::handover::Item;
+use proto::peer::{Handover as Request, Call};
 use brokerd_base::registry::{Boxed, ClusterRegistry};
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, RequestHandler};
@@ -23,28 +25,7 @@ use super::NodeParts;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct Request {
-    /// The sender's calendar, to which all times refer.
-    #[prost(uint64, tag = "1")]
-    wall: UnixMillis,
-    #[prost(oneof = "Item", tags = "2, 3, 4, 5")]
-    item: Option<Item>,
-}
 
-#[derive(Clone, PartialEq, prost::Oneof)]
-enum Item {
-    /// In the format of `last-wills.brokerd`.
-    #[prost(bytes, tag = "2")]
-    Delayed(Vec<u8>),
-    #[prost(message, tag = "3")]
-    Queue(superseded::QueuePage),
-    #[prost(message, tag = "4")]
-    Retraction(retraction::Retraction),
-    /// Taken when the receiver has answered all its publishers so far, and has sent its retractions.
-    #[prost(message, tag = "5")]
-    AwaitAnswers(()),
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Answer {
@@ -118,7 +99,7 @@ impl Handover {
         let Some(cluster) = self.cluster.as_ref().filter(|_| node != self.node) else {
             return self.receive(request).await;
         };
-        let answer = cluster.request_handover(node, request.encode_to_vec().into(), timeout).await;
+        let answer = cluster.ask(node, Call::Handover(request), timeout).await;
         answer.map_or(Answer::NotTaken, |bytes| Answer::decode(&bytes))
     }
 
@@ -128,7 +109,7 @@ impl Handover {
             Some(Item::Delayed(rows)) => self.receive_delayed(&rows, clock_offset).await,
             Some(Item::Queue(page)) => self.receive_queue(page, clock_offset).await,
             Some(Item::Retraction(ids)) => retraction::receive(&self.workers, ids).await,
-            Some(Item::AwaitAnswers(())) => evictions::receive(&self.workers).await,
+            Some(Item::AwaitAnswers(_)) => evictions::receive(&self.workers).await,
             None => None,
         };
         answer.unwrap_or(Answer::NotTaken)
@@ -139,13 +120,10 @@ impl Handover {
 struct Responder(Weak<Handover>);
 
 impl RequestHandler for Responder {
-    fn answer(&self, request: Bytes) -> Boxed<'_, Bytes> {
+    fn answer(&self, call: Call) -> Boxed<'_, Option<Bytes>> {
         Box::pin(async move {
-            let answer = match (self.0.upgrade(), Request::decode(request)) {
-                (Some(handover), Ok(request)) => handover.receive(request).await,
-                _ => Answer::NotTaken,
-            };
-            answer.encode().into()
+            let Call::Handover(request) = call else { return None };
+            Some(self.0.upgrade()?.receive(request).await.encode().into())
         })
     }
 }

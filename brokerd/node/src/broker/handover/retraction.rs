@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::claims::Mark;
+use proto::peer::Retraction;
 use brokerd_base::boxed;
 use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{RefusedIds, Workers};
@@ -23,21 +25,7 @@ const MAX_RETRY_TIME: Duration = Duration::from_secs(600);
 /// only the first of them, their repeats would follow the later ones.
 const ABSENCE_GRACE: Duration = Duration::from_secs(1);
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Retraction {
-    #[prost(message, repeated, tag = "1")]
-    ids: Vec<Id>,
-}
 
-#[derive(Clone, PartialEq, prost::Message)]
-struct Id {
-    #[prost(fixed64, tag = "1")]
-    origin: u64,
-    #[prost(uint32, tag = "2")]
-    worker: u32,
-    #[prost(uint64, tag = "3")]
-    sequence: u64,
-}
 
 /// Runs until it is dropped.
 pub(in crate::broker) async fn retract_late_refusals(workers: Workers, peers: Option<Arc<Handover>>) {
@@ -54,7 +42,7 @@ pub(in crate::broker) async fn retract_late_refusals(workers: Workers, peers: Op
 }
 
 /// An id, and the batch that stays open until each peer has it.
-type Waiting = (Id, Arc<RefusedIds>);
+type Waiting = (Mark, Arc<RefusedIds>);
 
 /// A task for each peer, so that a silent one delays no other.
 #[derive(Default)]
@@ -79,7 +67,7 @@ impl PeerSenders {
         self.queues.retain(|_, (_, seen_at)| now - *seen_at < ABSENCE_GRACE);
         for (queue, _) in self.queues.values() {
             for id in &refused.ids {
-                let id = Id { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
+                let id = Mark { origin: id.origin, worker: id.worker.into(), sequence: id.sequence };
                 if queue.try_send((id, refused.clone())).is_err() {
                     Counter::RetractionsMissed.count_in_process(1);
                 }
@@ -112,7 +100,7 @@ async fn repeat_until_taken<F: Future<Output = Answer>>(mut send: impl FnMut() -
 
 pub(super) async fn receive(workers: &Workers, retraction: Retraction) -> Option<Answer> {
     let from_wire =
-        |id: Id| Some(MessageId { origin: id.origin, worker: id.worker.try_into().ok()?, sequence: id.sequence });
+        |id: Mark| Some(MessageId { origin: id.origin, worker: id.worker.try_into().ok()?, sequence: id.sequence });
     let ids: Vec<MessageId> = retraction.ids.into_iter().map(from_wire).collect::<Option<_>>()?;
     workers.retract(&ids).await;
     Some(Answer::Taken)

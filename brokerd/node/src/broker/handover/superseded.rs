@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::QueuePage;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::boxed;
 use brokerd_engine::worker::{Successor, SupersededSession};
@@ -27,23 +28,6 @@ const ALARM_DELAY: Duration = Duration::from_secs(60);
 /// A forgotten merge reads its queue again.
 const MAX_OPEN_MERGES: usize = 4 * MAX_CONCURRENT;
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct QueuePage {
-    /// That of the later session.
-    #[prost(string, tag = "1")]
-    client_id: String,
-    #[prost(string, optional, tag = "2")]
-    principal: Option<String>,
-    /// In the format of the store. A page without entries ends the merge.
-    #[prost(bytes = "vec", repeated, tag = "3")]
-    entries: Vec<Vec<u8>>,
-    /// That of the superseded session.
-    #[prost(uint64, tag = "4")]
-    epoch: u64,
-    /// When the user of the superseded session was created.
-    #[prost(uint64, optional, tag = "5")]
-    user_stamp: Option<u64>,
-}
 
 /// The messages that each receiving session has, from one page to the next.
 #[derive(Default)]

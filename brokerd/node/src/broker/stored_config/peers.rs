@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{Member, MemberState};
 use prost::Message;
@@ -119,7 +120,7 @@ impl StoredConfig {
         };
         let query =
             QueryRequest { question: Some(Question::ConfigPeer(encode(&request))), ..QueryRequest::default() };
-        let reply = cluster.ask(&member.name, query.encode_to_vec().into(), timeout).await;
+        let reply = cluster.ask(&member.name, Call::Query(query.into()), timeout).await;
         match QueryReply::decode(reply.map_err(|_| AskError::NoAnswer)?).ok().and_then(|reply| reply.answer) {
             Some(Answer::ConfigPeer(bytes)) => Ok(bytes),
             _ => Err(AskError::NotServing),

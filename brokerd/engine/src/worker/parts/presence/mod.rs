@@ -8,13 +8,13 @@ pub(crate) mod sys_events;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mqtt::{Metadata, Message, MessageId, Qos};
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, last_event_key, order_text};
 use brokerd_base::router::derived_key;
 use brokerd_base::time::wall_millis;
 use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
-use mqtt::{Message, MessageId, Qos};
 
 use crate::worker::parts::client_log::close_reason;
 use crate::worker::parts::presence::order::EventOrder;
@@ -44,7 +44,7 @@ pub(crate) struct PresenceEvents {
     /// Stays true after the last event rule is removed, because other nodes hold the last events of the connected clients.
     is_on: bool,
     /// `mqtt.max_packet_size`, while rules select events. Events then have the scope of their client.
-    size_with_scope: Option<u32>,
+    needs_scope: bool,
     /// Whether a clean start is closing the earlier connection of its client.
     is_discarding: bool,
     last_number: u64,
@@ -61,7 +61,7 @@ impl PresenceEvents {
         Self {
             node,
             is_on: false,
-            size_with_scope: None,
+            needs_scope: false,
             is_discarding: false,
             last_number: 0,
             order,
@@ -79,18 +79,18 @@ impl PresenceEvents {
     }
 
     pub(crate) fn set_has_rules(&mut self, has_rules: bool, max_packet_size: u32) {
-        self.size_with_scope = has_rules.then_some(max_packet_size);
+        self.needs_scope = has_rules;
     }
 
     /// The tenant, mountpoint and attributes of a client, if rules may read them.
     pub(crate) fn scope_of(&self, entry: &Entry) -> Option<String> {
-        self.size_with_scope.and_then(|_| scope::to_json(&entry.identity))
+        self.needs_scope.then(|| scope::to_json(&entry.identity)).flatten()
     }
 
     /// Adds the result of [`Self::scope_of`] to an event.
     pub(crate) fn with_scope(&self, event: Message, scope: Option<&str>) -> Message {
-        match scope.zip(self.size_with_scope) {
-            Some((json, max_packet_size)) => scope::attach(event, json, max_packet_size),
+        match scope.filter(|_| self.needs_scope) {
+            client_scope @ Some(_) => event.with_metadata(Metadata { client_scope, ..Metadata::default() }),
             None => event,
         }
     }

@@ -371,7 +371,7 @@ mod tests {
         let (mut takeovers, client_id, now) = (Takeovers::new(1), Arc::<str>::from("pump"), Time::default());
         let take = |epoch| {
             let (client_id, epoch) = (client_id.clone(), Epoch(epoch));
-            Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 }
+            Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() }
         };
         let search = |epoch| Fetch { after: Fetch::NO_MESSAGE, ..take(epoch) };
         takeovers.begin_departure(&client_id, now, 0, false);

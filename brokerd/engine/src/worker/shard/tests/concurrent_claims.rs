@@ -32,7 +32,7 @@ fn unfinished_transfer_keeps_received_messages() {
     };
     node.call(node.worker_of("panel"), whole);
     let client_id = "panel".into();
-    let fetch = Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0 };
+    let fetch = Fetch { client_id, epoch, after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() };
     let Fetched::Page(page) = node.runtime.block_on(node.workers.fetch_page(fetch)) else { panic!("it is here") };
     assert_eq!(page.messages.iter().map(|message| message.seq).collect::<Vec<_>>(), [1, 2, 3]);
 }
@@ -78,7 +78,7 @@ fn starting_node_transfers_session_without_will() {
         );
     });
     let fetch =
-        Fetch { client_id: "panel".into(), epoch: Epoch(2), after: 0, is_head: true, is_drained: false, offset: 0 };
+        Fetch { client_id: "panel".into(), epoch: Epoch(2), after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() };
     assert!(matches!(node.runtime.block_on(node.workers.fetch_page(fetch)), Fetched::Page(_)));
     node.call(node.worker_of("panel"), |_| ()); // everything that it published is on its way
     assert_eq!(watcher.until_pong(), [""; 0]);

@@ -207,5 +207,5 @@ fn fetch_page(node: &Node, fetch: Fetch) -> Fetched {
 
 fn first_page_fetch(epoch: u64) -> Fetch {
     let client_id = "panel".into();
-    Fetch { client_id, epoch: Epoch(epoch), after: 0, is_head: true, is_drained: false, offset: 0 }
+    Fetch { client_id, epoch: Epoch(epoch), after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() }
 }

@@ -1,34 +1,26 @@
-//! Tells a peer which messages its full store must keep. `Forward` cannot grow, so the marks are values of a message's
-//! `epoch`, which no version reads otherwise.
+//! Tells a peer which messages its full store must keep.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use proto::peer::Importance;
 use brokerd_base::router::{Outbound, TicketKind};
 use proto::peer;
 
-/// Nobody would send the message again.
-pub(crate) const UNREPEATABLE: u64 = 1;
-/// A refusal would disconnect the publisher.
-pub(crate) const MQTT3: u64 = 2;
-/// On the first message of a frame whose publishers have their acknowledgements already.
-pub(crate) const BACKLOG: u64 = u64::MAX;
 
-/// A reason for a refusal, beside those of `Why`. The store is full, but has kept the messages with [`MQTT3`].
-pub(crate) const FULL_BUT_KEPT: i32 = 4;
 
 #[inline]
-pub(crate) fn of(outbound: &Outbound) -> u64 {
+pub(crate) fn of(outbound: &Outbound) -> Importance {
     if outbound.message.is_unrepeatable() {
-        UNREPEATABLE
+        Importance::Unrepeatable
     } else if TicketKind::of(outbound.ticket) == TicketKind::Mqtt3 {
-        MQTT3
+        Importance::Mqtt3
     } else {
-        0
+        Importance::Ordinary
     }
 }
 
-/// The bytes with [`MQTT3`] that a peer has sent since the disk became full.
+/// The bytes with [`Importance::Mqtt3`] that a peer has sent since the disk became full.
 #[derive(Debug, Default)]
 pub(crate) struct Mqtt3Allowance(AtomicUsize);
 
@@ -48,7 +40,7 @@ impl Mqtt3Allowance {
         }
         let size =
             |one: &peer::Message| one.topic.len() + one.properties.len() + one.payload.len() + mqtt::Message::OVERHEAD;
-        let bytes: usize = messages.iter().filter(|one| one.epoch == MQTT3).map(size).sum();
+        let bytes: usize = messages.iter().filter(|one| one.importance() == Importance::Mqtt3).map(size).sum();
         !self.is_exceeded(limit) && self.0.fetch_add(bytes, Relaxed) + bytes <= limit
     }
 }
