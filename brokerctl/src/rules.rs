@@ -3,7 +3,6 @@
 use std::io::Read;
 use std::path::Path;
 
-use files::words::quoted;
 
 use crate::failure::Failure;
 

@@ -1,9 +1,7 @@
 //! Text that is safe for terminals, and lines that fit them.
 
 use std::borrow::Cow;
-use std::fmt::Display;
 
-use files::words::printable;
 
 
 

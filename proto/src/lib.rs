@@ -17,6 +17,8 @@ pub mod settings;
 pub mod peer {
     include!("generated/brokerd.peer.v1.rs");
 
+    pub use request_body::Call;
+
     /// Omits the secret.
     impl std::fmt::Debug for TicketKey {
         fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

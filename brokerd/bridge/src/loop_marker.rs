@@ -1,7 +1,7 @@
 //! The user property that a bridge adds to each message to detect loops. Only MQTT 5.0 can carry it. It contains
 //! digests of the payload and the topic, because a response that copies the properties of its request is a new message.
 
-use mqtt::{Message, Publisher};
+use mqtt::Message;
 use mqtt::codec::{self, Property};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,7 +20,7 @@ pub struct Marks {
     pub siblings: Vec<String>,
 }
 
-/// `BRIDGE-DIRECTION-PAYLOAD-TOPIC`. Earlier versions wrote only the bridge.
+/// `BRIDGE-DIRECTION-PAYLOAD-TOPIC`. A marker that has only the bridge counts for every crossing.
 struct LoopMarker<'a> {
     bridge: &'a str,
     crossing: Option<(&'a str, u32, u32)>,

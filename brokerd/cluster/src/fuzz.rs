@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use brokerd_base::legacy;
 use brokerd_base::registry::Clock;
 use brokerd_base::router::{Index, PeerSlot};
 use brokerd_base::tickets::Tickets;
@@ -141,11 +142,18 @@ fn check_hello(hello: &Hello) {
 /// If the decoded data is inconsistent.
 pub fn claims(bytes: &[u8]) {
     const SKEW: Duration = Duration::from_secs(60);
+    if let Some((kind, body)) = bytes.split_first()
+        && let Some((call, answer)) = legacy::decode_call(u32::from(kind % 20), body.to_vec().into())
+    {
+        let (kind, body, _) = legacy::encode_call(call, answer.form);
+        assert!(legacy::decode_call(kind, body).is_some(), "a call is readable after it was written again");
+    }
     if let Ok(reply) = Reply::decode(bytes) {
         assert_eq!(Reply::decode(reply.encode_to_vec().as_slice()), Ok(reply));
     }
         let clock = Clock::new(0, SKEW);
-        let read = wire::decode_request(bytes::Bytes::copy_from_slice(bytes), &clock);
+        let Ok(request) = Request::decode(bytes) else { return };
+let read = wire::check_request(request, &clock);
         assert!(clock.high_water() <= Clock::new(0, SKEW).now() + 61_000_000, "a clock far ahead was believed");
         let Ok(what) = read else { return };
         assert!(Request::decode(bytes).is_ok_and(|request| request.what.as_ref() == Some(&what)));

@@ -20,6 +20,8 @@ pub enum Source {
     Set,
     /// Another flag, such as `--seed`.
     Flag(&'static str),
+    /// The stored configuration.
+    Stored,
 }
 
 impl fmt::Display for Source {
@@ -28,6 +30,7 @@ impl fmt::Display for Source {
             Self::Default => f.write_str("default"),
             Self::File { path, line } => write!(f, "{}:{line}", printable(path)),
             Self::Environment(name) => f.write_str(&printable(name)),
+            Self::Stored => f.write_str("stored"),
             Self::Set => f.write_str("--set"),
             Self::Flag(flag) => f.write_str(flag),
         }

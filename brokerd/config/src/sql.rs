@@ -39,7 +39,7 @@ pub(super) fn read_server(r: &mut Reader, section: &str, port: u16) -> SqlServer
         password: r.text(&key("password"), "a text", parse_secret),
         password_file: r.path(&key("password_file")),
         tls: r.choice(&key("tls"), &tls).unwrap_or(SqlTls::Auto),
-        tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
+        tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()).into(),
         readers: 3,
         timeout: Duration::from_secs(5),
     };
@@ -69,8 +69,8 @@ fn from_url(r: &mut Reader, section: &str, mut server: SqlServer) -> SqlServer {
     if has_mode {
         server.tls = if address.has_tls { SqlTls::On } else { SqlTls::Off };
     }
-    if address.is_unverified && server.tls_ca.as_os_str() == SYSTEM_CA {
-        server.tls_ca = files::tls::ANY_CERTIFICATE.into();
+    if address.is_unverified && server.tls_ca == SYSTEM_CA.into() {
+        server.tls_ca = files::tls::Trust::AnyCertificate;
     }
     server
 }
@@ -127,7 +127,7 @@ mod tests {
             password: None,
             password_file: None,
             tls,
-            tls_ca: PathBuf::new(),
+            tls_ca: PathBuf::new().into(),
             readers: 1,
             timeout: Duration::ZERO,
         };

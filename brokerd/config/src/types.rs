@@ -308,8 +308,8 @@ pub struct SqlServer {
     pub password: Option<Secret>,
     pub password_file: Option<PathBuf>,
     pub tls: SqlTls,
-    /// Names no file if the URL has `sslmode=require`, which accepts any certificate.
-    pub tls_ca: PathBuf,
+    /// A URL with `sslmode=require` accepts any certificate.
+    pub tls_ca: files::tls::Trust,
     pub readers: usize,
     pub timeout: Duration,
 }

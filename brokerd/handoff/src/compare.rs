@@ -10,7 +10,6 @@ use super::client_filter::{self, ClientFilter};
 use super::node::Handoff;
 use super::pipeline::pipelined;
 use super::view::{Member, View};
-use super::wire;
 use proto::peer::DuplicateCheck;
 use proto::peer::duplicate_check::Session;
 

@@ -13,7 +13,7 @@ use super::node::{DivergedNode, Handoff, Role, State};
 use super::raft::ViewDecision;
 use super::timeouts;
 use super::view::View;
-use super::wire::{self, Command, ControlRequest, ControlResponse, Step, encode_json};
+use super::wire::{Command, ControlRequest, ControlResponse, Step, encode_json};
 
 impl Handoff {
     /// Answers another node. `None` if the call is invalid, or if the sender has to try again.

@@ -14,7 +14,7 @@ use super::pipeline::pipelined;
 use super::read_ahead::{filters_of, read_replica};
 use super::replay::{first_page, restore_order};
 use super::view::{StoreEntry, View};
-use super::wire::{self, Step};
+use super::wire::Step;
 use proto::peer::FilterPage;
 
 /// The sessions that are read at a time, and the bytes of filters in a request.

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::node::{Handoff, Replication, Role, State};
 use super::timeouts;
 use super::view::{Member, Replica, View, new_id};
-use super::wire::{self, ChunkResponse};
+use super::wire::ChunkResponse;
 use proto::peer::ChunkRequest;
 
 /// Why a replica is dropped.

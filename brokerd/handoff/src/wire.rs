@@ -2,7 +2,6 @@
 
 use brokerd_base::legacy;
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::progress::ProgressReport;

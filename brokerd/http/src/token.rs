@@ -20,8 +20,7 @@ pub(super) const SEPARATOR: char = ':';
 pub(super) struct Claims {
     pub(super) name: String,
     /// The name and the number of this login. For a login from the user database, the id of the password is between
-    /// them, and for the link of an administrator, its name and creation time. Tokens of an earlier release have only
-    /// the name.
+    /// them, and for the link of an administrator, its name and creation time.
     pub(super) login: String,
     pub(super) role: Role,
     /// Milliseconds since 1970.

@@ -62,7 +62,7 @@ fn parse_receipt(text: &str) -> Option<Receipt> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Message, Tags};
+    use crate::Message;
 
     #[test]
     fn publisher_cannot_forge_the_header() {

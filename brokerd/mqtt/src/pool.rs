@@ -17,12 +17,6 @@ const MAX_MESSAGE_SIZE: usize = 1 << 10;
 pub struct Pool {
     /// The oldest message is first, because its receivers had the most time to release it.
     used: VecDeque<SharedMessage>,
-    /// See [`crate::session::Outputs::list_drops`]. The list is here because that released struct cannot get a field.
-    pub(crate) drops: Option<Vec<crate::session::Dropped>>,
-    /// See [`crate::session::Outputs::take_last_drop`].
-    pub(crate) last_drop: Option<crate::session::Dropped>,
-    /// See [`crate::session::Outputs::drop_count`].
-    pub(crate) drop_count: u64,
 }
 
 impl Pool {

@@ -67,7 +67,7 @@ pub fn is_queue(filter: &str) -> bool {
 }
 
 /// Converts a valid `$queue/filter` to `$share/$queue/filter`, which is its meaning in EMQX. Returns any other filter
-/// unchanged. Sessions keep the long form, so that the router, stores and older nodes need to know only `$share/`.
+/// unchanged. Sessions keep the long form, so that the router and stores need to know only `$share/`.
 #[must_use]
 pub fn expand_queue(filter: &str) -> Cow<'_, str> {
     let is_valid = |inner: &str| !is_shared(inner) && !is_queue(inner) && valid_plain_filter(inner);

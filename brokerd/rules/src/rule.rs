@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Metadata, Publisher, Message, Qos};
+use mqtt::{Metadata, Message, Qos};
 use mqtt::codec::put_user_property;
 
 use crate::action::{Action, Republished, check_topic, unknown_bridge};

@@ -224,7 +224,7 @@ impl Shape {
         let made_with = user_properties(message, DIGESTS_PROPERTY).next();
         let [body, path, key] = match (made_with, &self.path, &request.path) {
             (Some(digests), ..) => std::array::from_fn(|at| digests.split(',').nth(at) != Some(self.digests()[at])),
-            // An earlier release has queued it.
+            // The row had no room for its digests.
             (None, Some(template), Some(path)) => [false, !template.could_render(path), false],
             (None, template, path) => [false, template.is_some() != path.is_some(), false],
         };

@@ -58,7 +58,8 @@ impl Claim {
     }
 
     /// Whether the store must grant the claim, given the stored epoch and owner.
-    pub(crate) fn is_granted(&self, epoch: u64, node: &str) -> bool {
+    #[must_use]
+    pub fn is_granted(&self, epoch: u64, node: &str) -> bool {
         let is_held = self.held.is_none_or(|held| epoch <= held && *self.node == *node);
         self.is_retry(epoch, node) || (self.epoch > epoch && is_held)
     }

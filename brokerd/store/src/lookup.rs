@@ -37,7 +37,7 @@ pub struct Database {
     pub user: Option<String>,
     pub password: Option<String>,
     /// The CA certificates. An SQL connection without them is not encrypted.
-    pub tls_ca: Option<PathBuf>,
+    pub tls_ca: Option<files::tls::Trust>,
     pub timeout: Duration,
 }
 
@@ -194,7 +194,7 @@ impl Database {
             database: self.name.clone(),
             user: self.user.clone().unwrap_or_default(),
             password: self.password.clone().unwrap_or_default(),
-            tls: self.tls_ca.clone().map_or(crate::Tls::Off, crate::Tls::Verified),
+            tls: self.tls_ca.clone().map_or(crate::Tls::Off, crate::Tls::On),
             timeout: self.timeout,
             ..crate::ServerSettings::new(self.address.clone())
         }

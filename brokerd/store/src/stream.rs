@@ -39,10 +39,8 @@ pub(crate) async fn tcp(address: impl ToSocketAddrs) -> io::Result<WatchedStream
 
 /// Reads the file of `tls_ca`.
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(crate) fn client_config(path: &std::path::Path) -> Result<Arc<ClientConfig>, String> {
-    if path.as_os_str() == files::tls::ANY_CERTIFICATE {
-        return files::tls::unverified_client(None).map(Arc::new);
-    }
+pub(crate) fn client_config(trust: &files::tls::Trust) -> Result<Arc<ClientConfig>, String> {
+    let Some(path) = trust.file() else { return files::tls::unverified_client(None).map(Arc::new) };
     let config = files::pem::certificates(path).and_then(files::tls::client_trusting);
     config.map(Arc::new).map_err(|why| format!("tls_ca = `{}`: {why}", path.display()))
 }
@@ -56,6 +54,6 @@ pub(crate) async fn encrypt<S: Stream>(stream: S, trust: Arc<ClientConfig>, host
 #[cfg(all(test, feature = "postgres"))]
 #[test]
 fn empty_path_does_not_turn_the_verification_off() {
-    assert!(client_config("".as_ref()).is_err());
-    assert!(client_config(files::tls::ANY_CERTIFICATE.as_ref()).is_ok());
+    assert!(client_config(&"".into()).is_err());
+    assert!(client_config(&files::tls::Trust::AnyCertificate).is_ok());
 }

@@ -148,6 +148,9 @@ pub struct Fetch {
     /// How many bytes the sender has of the record (`head`) or of the next message: what is larger than a page comes in pieces.
     #[prost(uint32, tag = "6")]
     pub offset: u32,
+    /// Never sent. The receiver sets it if the sender is a node of 0.5.0, which reads records only in their former form.
+    #[prost(bool, tag = "7")]
+    pub legacy_records: bool,
 }
 /// The sender leaves: the receiver is to take this session of its, which has no connection.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -266,6 +269,117 @@ pub struct Will {
     /// Time until it is sent, in milliseconds, where the connection has ended already.
     #[prost(uint64, optional, tag = "13")]
     pub due_in: ::core::option::Option<u64>,
+    /// As in a Message of peer.proto.
+    #[prost(bytes = "vec", optional, tag = "14")]
+    pub metadata: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// Keeps wills replicated while their executor changes. The answer is one byte: 1 for yes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WillRequest {
+    #[prost(oneof = "will_request::Question", tags = "1, 2, 3")]
+    pub question: ::core::option::Option<will_request::Question>,
+}
+/// Nested message and enum types in `WillRequest`.
+pub mod will_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Question {
+        #[prost(message, tag = "1")]
+        Take(super::WillHandover),
+        /// Does the receiver have all announcements for this view?
+        #[prost(uint64, tag = "2")]
+        IsInSync(u64),
+        /// Is this client connected to the receiver?
+        #[prost(string, tag = "3")]
+        IsConnected(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WillHandover {
+    /// The node of the clients.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub changes: ::core::option::Option<Entrust>,
+    /// Whether the owner has failed, so that the delays have begun.
+    #[prost(bool, tag = "3")]
+    pub are_due: bool,
+    /// The nodes that have passed these wills on, each with its instance.
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    pub departing: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+/// One step of the move of many offline sessions, and its answer.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Batch {
+    #[prost(uint64, tag = "1")]
+    pub hlc: u64,
+    #[prost(enumeration = "batch::Kind", tag = "2")]
+    pub kind: i32,
+    #[prost(message, repeated, tag = "3")]
+    pub sessions: ::prost::alloc::vec::Vec<Owned>,
+    #[prost(message, repeated, tag = "4")]
+    pub fetches: ::prost::alloc::vec::Vec<Fetch>,
+    /// 0 is a refusal. A granted claim has its epoch. Otherwise, 1 means done, and 2 unknown.
+    #[prost(uint64, repeated, tag = "5")]
+    pub results: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "6")]
+    pub pages: ::prost::alloc::vec::Vec<Page>,
+}
+/// Nested message and enum types in `Batch`.
+pub mod batch {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Answer = 0,
+        Offer = 1,
+        Claim = 2,
+        Fetch = 3,
+        Delete = 4,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Answer => "KIND_ANSWER",
+                Self::Offer => "KIND_OFFER",
+                Self::Claim => "KIND_CLAIM",
+                Self::Fetch => "KIND_FETCH",
+                Self::Delete => "KIND_DELETE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_ANSWER" => Some(Self::Answer),
+                "KIND_OFFER" => Some(Self::Offer),
+                "KIND_CLAIM" => Some(Self::Claim),
+                "KIND_FETCH" => Some(Self::Fetch),
+                "KIND_DELETE" => Some(Self::Delete),
+                _ => None,
+            }
+        }
+    }
+}
+/// A request names the old nodes of moves. Its answer names those that have all messages of the receiver.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Nodes {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {

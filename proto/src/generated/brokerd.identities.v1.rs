@@ -213,7 +213,7 @@ pub struct Entry {
 /// What a node asks another one.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ask {
-    #[prost(oneof = "ask::What", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "ask::What", tags = "1, 2, 3")]
     pub what: ::core::option::Option<ask::What>,
 }
 /// Nested message and enum types in `Ask`.
@@ -229,9 +229,6 @@ pub mod ask {
         /// The rows of these buckets, from behind `after` on.
         #[prost(message, tag = "3")]
         List(super::List),
-        /// An encoded `Ask` for the table of stored rules, which nodes have with or without a user database.
-        #[prost(bytes, tag = "4")]
-        Rules(::prost::alloc::vec::Vec<u8>),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

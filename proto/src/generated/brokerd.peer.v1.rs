@@ -403,6 +403,9 @@ pub struct Forward {
     /// Whether the messages may wait for the receiver's `persistence.commit_delay`.
     #[prost(bool, tag = "4")]
     pub may_wait: bool,
+    /// The publishers have their acknowledgements already, so a full store must keep the messages.
+    #[prost(bool, tag = "5")]
+    pub is_backlog: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Message {
@@ -434,9 +437,9 @@ pub struct Message {
     /// Where it is flooded: shared groups, as `$share/group/filter`, that have their member already.
     #[prost(string, repeated, tag = "11")]
     pub served_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Claim epoch of the publisher's session; 0 if not told.
+    /// Only between a node and one of 0.5.0: see `brokerd_base::legacy`.
     #[prost(fixed64, tag = "12")]
-    pub epoch: u64,
+    pub legacy_mark: u64,
     /// Shared groups, as `$share/group/filter`, that the receiver serves.
     #[prost(string, repeated, tag = "13")]
     pub serve_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -459,6 +462,11 @@ pub struct Message {
     /// The outbox of this message has settled all messages below this number.
     #[prost(uint64, tag = "19")]
     pub floor: u64,
+    /// As `mqtt::Metadata` encodes it. Always present, unless 0.5.0 has written the message or is to read it.
+    #[prost(bytes = "bytes", optional, tag = "20")]
+    pub metadata: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(enumeration = "Importance", tag = "21")]
+    pub importance: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardAck {
@@ -500,6 +508,8 @@ pub mod forward_refused {
         Full = 1,
         StoreDown = 2,
         Moved = 3,
+        /// The store is full, but has kept the messages with IMPORTANCE_MQTT3.
+        FullButKept = 4,
     }
     impl Why {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -512,6 +522,7 @@ pub mod forward_refused {
                 Self::Full => "WHY_FULL",
                 Self::StoreDown => "WHY_STORE_DOWN",
                 Self::Moved => "WHY_MOVED",
+                Self::FullButKept => "WHY_FULL_BUT_KEPT",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -521,6 +532,7 @@ pub mod forward_refused {
                 "WHY_FULL" => Some(Self::Full),
                 "WHY_STORE_DOWN" => Some(Self::StoreDown),
                 "WHY_MOVED" => Some(Self::Moved),
+                "WHY_FULL_BUT_KEPT" => Some(Self::FullButKept),
                 _ => None,
             }
         }
@@ -530,11 +542,12 @@ pub mod forward_refused {
 pub struct Request {
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// 1 management question, 2 claims, 3 retained messages (the body is a RetainedAsk, the answer a RetainedAnswer).
+    /// Only between a node and one of 0.5.0: see `brokerd_base::legacy`.
     #[prost(uint32, tag = "2")]
-    pub kind: u32,
+    pub legacy_kind: u32,
     #[prost(uint32, tag = "3")]
     pub deadline_ms: u32,
+    /// A RequestBody. It is encoded apart, because a long one travels in parts.
     #[prost(bytes = "bytes", tag = "4")]
     pub body: ::prost::bytes::Bytes,
     /// As that of a Probe. One that comes after its deadline is refused: who asked has given up, and done something else.
@@ -545,11 +558,266 @@ pub struct Request {
 pub struct Response {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+    /// The answer that the call names.
     #[prost(bytes = "bytes", tag = "2")]
     pub body: ::prost::bytes::Bytes,
-    /// There was no room, or no such kind.
+    /// There is no answer, and the receiver may or may not have done the work.
     #[prost(bool, tag = "3")]
     pub refused: bool,
+    /// With `refused`: the receiver has done nothing.
+    #[prost(bool, tag = "4")]
+    pub declined: bool,
+    /// In place of `body`.
+    #[prost(message, optional, tag = "5")]
+    pub long: ::core::option::Option<LongBody>,
+}
+/// Everything that one node asks of another.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RequestBody {
+    #[prost(
+        oneof = "request_body::Call",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+    )]
+    pub call: ::core::option::Option<request_body::Call>,
+}
+/// Nested message and enum types in `RequestBody`.
+pub mod request_body {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Call {
+        /// The management API. The answers are a NodeAnswer and a QueryReply.
+        #[prost(message, tag = "1")]
+        Admin(::prost::alloc::boxed::Box<crate::admin::NodeQuestion>),
+        #[prost(message, tag = "2")]
+        Query(::prost::alloc::boxed::Box<crate::admin::QueryRequest>),
+        /// Owners of client ids, their wills, and moves of sessions. The answers are in claims.proto.
+        #[prost(message, tag = "3")]
+        Claims(crate::claims::Request),
+        #[prost(message, tag = "4")]
+        SessionBatch(crate::claims::Batch),
+        #[prost(message, tag = "5")]
+        Wills(crate::claims::WillRequest),
+        #[prost(message, tag = "6")]
+        SharedBarrier(crate::claims::Nodes),
+        /// The replicated tables. The answer is an Answer of identities.proto.
+        #[prost(message, tag = "7")]
+        Users(crate::identities::Ask),
+        #[prost(message, tag = "8")]
+        Rules(crate::identities::Ask),
+        #[prost(message, tag = "9")]
+        Settings(crate::identities::Ask),
+        /// The answer is a RetainedAnswer.
+        #[prost(message, tag = "10")]
+        Retained(super::RetainedAsk),
+        /// Views and replicas. The first two and their answers are JSON, because they share their types with the file `view`.
+        #[prost(bytes, tag = "11")]
+        ViewControl(::prost::bytes::Bytes),
+        #[prost(bytes, tag = "12")]
+        Raft(::prost::bytes::Bytes),
+        #[prost(message, tag = "13")]
+        ReplicaChunk(super::ChunkRequest),
+        #[prost(message, tag = "14")]
+        DuplicateCheck(super::DuplicateCheck),
+        #[prost(message, tag = "15")]
+        Replay(super::Replay),
+        #[prost(message, tag = "16")]
+        ReplicaFilters(super::FilterPage),
+        /// Asks for a filter of the receiver's client ids, in this round.
+        #[prost(uint64, tag = "17")]
+        ClientFilter(u64),
+        #[prost(message, tag = "18")]
+        Handover(super::Handover),
+        /// Messages for a failed node, to be matched against the sessions of the receiver.
+        #[prost(message, tag = "19")]
+        Rematch(super::Forward),
+        #[prost(message, tag = "20")]
+        PartitionLog(super::LogPageRequest),
+        /// The sender's roster. The answer is that of the receiver.
+        #[prost(bytes, tag = "21")]
+        Roster(::prost::bytes::Bytes),
+        /// Full disks. Has the receiver stored the sender's backlog, and if true, also its partition log?
+        #[prost(bool, tag = "22")]
+        BacklogStored(bool),
+        /// Which of these messages does the receiver have only in memory? Each id has 18 bytes.
+        #[prost(bytes, tag = "23")]
+        Unwritten(::prost::bytes::Bytes),
+        #[prost(message, tag = "24")]
+        KeepCopies(super::Copies),
+        /// The sender's disk is full. True if it stops.
+        #[prost(bool, tag = "25")]
+        DiskFull(bool),
+        /// How far has the receiver's stop come?
+        #[prost(message, tag = "26")]
+        StopStage(crate::admin::Nothing),
+        /// Stands for a RequestBody that exceeds a frame.
+        #[prost(message, tag = "27")]
+        Long(super::LongBody),
+        /// Fetches a part of a long request or answer.
+        #[prost(message, tag = "28")]
+        Part(super::PartRequest),
+    }
+}
+/// A body that its sender offers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LongBody {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    /// That of its Request.
+    #[prost(uint32, tag = "3")]
+    pub legacy_kind: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartRequest {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+/// Rows of the sender's store, for its replica.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChunkRequest {
+    #[prost(fixed64, tag = "1")]
+    pub store: u64,
+    #[prost(fixed64, tag = "2")]
+    pub replica: u64,
+    /// The generation of the owner.
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+    #[prost(uint64, tag = "4")]
+    pub at: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub rows: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "6")]
+    pub ends: bool,
+    #[prost(bool, tag = "7")]
+    pub is_whole: bool,
+    /// The wall clock of the owner.
+    #[prost(uint64, tag = "8")]
+    pub wall: u64,
+}
+/// A page of the filters in a sealed replica.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FilterPage {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+}
+/// Sessions of the sender, to resolve duplicates. The answer has those that lose.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DuplicateCheck {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub sessions: ::prost::alloc::vec::Vec<duplicate_check::Session>,
+}
+/// Nested message and enum types in `DuplicateCheck`.
+pub mod duplicate_check {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Session {
+        #[prost(string, tag = "1")]
+        pub client_id: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub epoch: u64,
+        #[prost(uint64, tag = "3")]
+        pub queued: u64,
+    }
+}
+/// Messages that a former member had not settled.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Replay {
+    #[prost(uint64, tag = "1")]
+    pub round: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<replay::Message>,
+}
+/// Nested message and enum types in `Replay`.
+pub mod replay {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Message {
+        /// In the format of the store.
+        #[prost(bytes = "bytes", tag = "1")]
+        pub message: ::prost::bytes::Bytes,
+        /// In milliseconds.
+        #[prost(uint64, optional, tag = "2")]
+        pub expires_in: ::core::option::Option<u64>,
+        #[prost(fixed64, tag = "3")]
+        pub publisher: u64,
+        #[prost(uint64, tag = "4")]
+        pub retained_at: u64,
+        /// The index of a variant of `Audience`.
+        #[prost(uint32, tag = "5")]
+        pub audience: u32,
+    }
+}
+/// Gives acknowledged messages to the receiver, or takes refused ones back.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Handover {
+    /// The sender's wall clock, to which all times refer.
+    #[prost(uint64, tag = "1")]
+    pub wall: u64,
+    #[prost(oneof = "handover::Item", tags = "2, 3, 4, 5")]
+    pub item: ::core::option::Option<handover::Item>,
+}
+/// Nested message and enum types in `Handover`.
+pub mod handover {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Item {
+        /// In the format of `last-wills.brokerd`.
+        #[prost(bytes, tag = "2")]
+        Delayed(::prost::bytes::Bytes),
+        #[prost(message, tag = "3")]
+        Queue(super::QueuePage),
+        #[prost(message, tag = "4")]
+        Retraction(super::Retraction),
+        /// Taken when the receiver has answered all its publishers so far, and has sent its retractions.
+        #[prost(message, tag = "5")]
+        AwaitAnswers(crate::admin::Nothing),
+    }
+}
+/// Entries of a superseded session.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuePage {
+    /// That of the later session.
+    #[prost(string, tag = "1")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub principal: ::core::option::Option<::prost::alloc::string::String>,
+    /// In the format of the store. A page without entries ends the merge.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub entries: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// That of the superseded session.
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    /// When the user of the superseded session was created.
+    #[prost(uint64, optional, tag = "5")]
+    pub user_stamp: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Retraction {
+    #[prost(message, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<crate::claims::Mark>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPageRequest {
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<crate::claims::Mark>,
+    #[prost(string, repeated, tag = "2")]
+    pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Messages that the sender has only in memory.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Copies {
+    /// The sender's process.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<Message>,
 }
 /// What a node asks, to have all that another one retains.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -687,6 +955,38 @@ impl Link {
             "LINK_CONTROL" => Some(Self::Control),
             "LINK_MESSAGES" => Some(Self::Messages),
             "LINK_PROBE" => Some(Self::Probe),
+            _ => None,
+        }
+    }
+}
+/// Whether a full store must keep a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Importance {
+    Ordinary = 0,
+    /// Nobody would send it again.
+    Unrepeatable = 1,
+    /// A refusal would disconnect its publisher.
+    Mqtt3 = 2,
+}
+impl Importance {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Ordinary => "IMPORTANCE_ORDINARY",
+            Self::Unrepeatable => "IMPORTANCE_UNREPEATABLE",
+            Self::Mqtt3 => "IMPORTANCE_MQTT3",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "IMPORTANCE_ORDINARY" => Some(Self::Ordinary),
+            "IMPORTANCE_UNREPEATABLE" => Some(Self::Unrepeatable),
+            "IMPORTANCE_MQTT3" => Some(Self::Mqtt3),
             _ => None,
         }
     }

@@ -10,10 +10,10 @@ use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion, Select};
 
 use super::stub::{Cluster, Peer, ReadCounts, counting_node, run_with_terminal};
 
-/// Node `a`, and node `b` of a version that does not filter. Each has clients 00000 to 01199, of which the even ones
+/// Nodes `a` and `b`. Each has clients 00000 to 01199, of which the even ones
 /// are connected.
-async fn two_versions() -> Cluster {
-    Cluster::start(1200, vec![("b", Peer::OldVersion(1200))]).await
+async fn two_nodes() -> Cluster {
+    Cluster::start(1200, vec![("b", Peer::Answers(1200))]).await
 }
 
 fn rows(out: &str) -> Vec<&str> {
@@ -21,8 +21,8 @@ fn rows(out: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn filter_works_across_node_versions() {
-    let cluster = two_versions().await;
+async fn filter_works_across_nodes() {
+    let cluster = two_nodes().await;
     for (line, wanted) in [
         (
             "clients list --filter connected=true&&clientid=*0119*",
@@ -45,7 +45,7 @@ async fn filter_works_across_node_versions() {
 
 #[tokio::test]
 async fn sort_and_limit_span_the_cluster() {
-    let cluster = two_versions().await;
+    let cluster = two_nodes().await;
     for (sort, wanted) in
         [("-clientid", ["b-01199", "b-01198", "b-01197"]), ("connected", ["a-00001", "a-00003", "a-00005"])]
     {

@@ -194,8 +194,6 @@ impl Local for StubNode {
 
 pub(crate) enum Peer {
     Answers(usize),
-    /// Answers like a version that does not know `Select`, and returns rows in any order.
-    OldVersion(usize),
     /// Answers with the result of this function.
     Scripted(fn(Question) -> node_answer::Answer),
     /// Does not answer, which the cluster reports at once.

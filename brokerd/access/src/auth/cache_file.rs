@@ -19,7 +19,7 @@ use super::login_cache::CacheTag;
 const KEY_TTL_SECS: usize = 600;
 /// In `node.data_dir`.
 const FILE: &str = "passwords.brokerd";
-/// The file name of earlier releases, from which the key name is still derived. It is only read, because the operator
+/// The former name of the file, from which the key name is still derived. It is only read, because the operator
 /// may own it.
 const OLD_FILE: &str = "passwords";
 

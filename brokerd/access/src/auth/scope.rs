@@ -14,8 +14,7 @@ use crate::identities::split_tenant;
 
 /// A longer value is dropped, because every session keeps its attributes.
 pub(super) const MAX_VALUE_LEN: usize = 1024;
-/// Begins the stored owner of a session that has a scope. No user name begins with NUL, so earlier versions give such a
-/// session to nobody. A stored format.
+/// Begins the stored owner of a session that has a scope. No user name begins with NUL. A stored format.
 const STORED_MARK: &str = "\0scope\0";
 
 /// Names with their values. A name without a value has broken a limit. It stays, so that denials still apply to it, and

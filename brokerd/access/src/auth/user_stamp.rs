@@ -21,7 +21,7 @@ impl Identity {
 
 impl Policy {
     /// When the built-in user of a session was created, or `u64::MAX` for a user from another source. `None` if no
-    /// built-in user can have the name, or if an earlier version has stored the session.
+    /// built-in user can have the name, or if the record of the session has no stamp.
     #[must_use]
     pub fn user_stamp(&self, identity: &Identity) -> Option<u64> {
         let Some(login) = identity.known_login() else { return identity.login.as_ref()?.user_stamp };

@@ -16,6 +16,8 @@ pub enum Kind {
     Identity,
     /// A stored rule of the rule engine. See [`super::rules`].
     Rule,
+    /// A unit of the stored configuration. See [`super::settings`].
+    Setting,
     /// Rules for a user name, whichever source knows the user.
     UserName,
     /// A kind of a later version. This version stores such rows and passes them on.
@@ -25,7 +27,7 @@ pub enum Kind {
 pub const EVERYBODY: &str = "all";
 
 impl Kind {
-    const KNOWN: [Self; 8] = [
+    const KNOWN: [Self; 9] = [
         Self::Admin,
         Self::Ban,
         Self::Client,
@@ -33,6 +35,7 @@ impl Kind {
         Self::Group,
         Self::Identity,
         Self::Rule,
+        Self::Setting,
         Self::UserName,
     ];
 
@@ -45,6 +48,7 @@ impl Kind {
             Self::Group => 'g',
             Self::Identity => 'i',
             Self::Rule => 'r',
+            Self::Setting => 's',
             Self::UserName => 'u',
             Self::Later(letter) => letter,
         }

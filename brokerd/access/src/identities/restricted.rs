@@ -1,5 +1,5 @@
 //! Restricted users may do only what a rule allows. With `auth.unrestricted_users`, the others may do everything until
-//! a rule applies to them. Users are unrestricted if they were created with that key, or by version 0.1.0.
+//! a rule applies to them. Users are unrestricted if they were created with that key, or if their row lacks the mark.
 //!
 //! A restricted user is marked by a group with an empty name. Nobody can create that group, and members of a missing
 //! group may do only what other rules allow.

@@ -59,7 +59,7 @@ impl Identities {
         let of_clients = if client_ids.is_empty() { 0 } else { reviewer.review_clients(client_ids).await };
         let name = |key: &Key| match key.kind {
             Kind::Identity | Kind::UserName => Some(full_name(&key.tenant, &key.name).into()),
-            super::settings::KIND => Some(key.name.clone()),
+            super::Kind::Setting => Some(key.name.clone()),
             _ => tokens::token_owner(key),
         };
         let names: HashSet<Box<str>> = keys.iter().filter_map(name).collect();

@@ -8,9 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use brokerd_base::retain::Buckets;
-use bytes::Bytes;
-use prost::Message;
-use proto::identities::{Ask, ask};
 use tokio::task::JoinSet;
 
 use super::compare::RETRY_DELAY;

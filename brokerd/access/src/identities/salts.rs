@@ -2,7 +2,7 @@
 //! So a salt does not reveal which names exist.
 //!
 //! The salts are derived from a key, which is created for the first request. The key is in a row of kind `Ban`, because
-//! older nodes store and forward such rows without showing them.
+//! no list shows such a row without a ban.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD;

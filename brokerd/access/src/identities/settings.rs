@@ -1,13 +1,10 @@
-//! The rows of the stored configuration. They have a table of their own, which nodes of 0.4.0 never see: those would
-//! put its secrets into anybody's backup.
+//! The rows of the stored configuration. They have a table of their own, which keeps their secrets out of most
+//! people's backups.
 
-use bytes::Bytes;
 
 use super::{About, Identities, Key, Kind, Row, Stamp, VERSION, table};
 
-/// `Kind` is a released enum, and cannot get a variant.
-pub const KIND: Kind = Kind::Later('s');
-/// Earlier versions refuse an archive with such a key. They would take the row for one of the user database.
+/// In an archive, this tells a row from those of the user database. A stored format.
 const ARCHIVE_LETTER: char = 'S';
 /// All rows have the same, so that the later edit wins even if two nodes have created the row.
 const MADE: Stamp = Stamp { hlc: 1, node: 0 };
@@ -16,13 +13,13 @@ const MADE: Stamp = Stamp { hlc: 1, node: 0 };
 
 #[must_use]
 pub fn to_archive_key(key: &str) -> Box<str> {
-    format!("{ARCHIVE_LETTER}{}", key.strip_prefix(KIND.letter()).unwrap_or(key)).into()
+    format!("{ARCHIVE_LETTER}{}", key.strip_prefix(Kind::Setting.letter()).unwrap_or(key)).into()
 }
 
 /// `None` for a row of another table.
 #[must_use]
 pub fn from_archive_key(key: &str) -> Option<Box<str>> {
-    Some(format!("{}{}", KIND.letter(), key.strip_prefix(ARCHIVE_LETTER)?).into())
+    Some(format!("{}{}", Kind::Setting.letter(), key.strip_prefix(ARCHIVE_LETTER)?).into())
 }
 
 pub fn write(row: &mut Row, stamp: Stamp, definition: String) {
@@ -32,13 +29,13 @@ pub fn write(row: &mut Row, stamp: Stamp, definition: String) {
 
 #[must_use]
 pub fn read(table: &Identities, name: &str) -> Option<String> {
-    Some(table.get(&Key::new(KIND, name).ok()?)?.about?.definition)
+    Some(table.get(&Key::new(Kind::Setting, name).ok()?)?.about?.definition)
 }
 
 /// The names and definitions of the first rows after `after` whose names begin with `prefix`.
 #[must_use]
 pub fn page(table: &Identities, prefix: &str, after: &str, limit: usize) -> Vec<(String, String)> {
-    let text = |name: &str| super::key::key_text(KIND, "", name);
+    let text = |name: &str| super::key::key_text(Kind::Setting, "", name);
     let row = |(key, row)| {
         let definition = table::decode(row).about.map(|about| about.definition);
         Some((Key::from_text(key)?.name.into(), definition.unwrap_or_default()))
@@ -51,6 +48,6 @@ pub fn page(table: &Identities, prefix: &str, after: &str, limit: usize) -> Vec<
 /// # Errors
 /// If the disk refuses them. The write is then repeated in the background.
 pub async fn persist<'n>(table: &Identities, names: impl Iterator<Item = &'n str>) -> Result<(), store::StoreError> {
-    let keys: Vec<String> = names.map(|name| super::key::key_text(KIND, "", name)).collect();
+    let keys: Vec<String> = names.map(|name| super::key::key_text(Kind::Setting, "", name)).collect();
     table.persist(&keys).await
 }

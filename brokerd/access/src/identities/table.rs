@@ -222,7 +222,7 @@ impl Table {
 
 /// Whether every change of this row has to be applied.
 fn is_followed(key: &str) -> bool {
-    super::rules::is_rule(key) || key.starts_with(super::settings::KIND.letter())
+    super::rules::is_rule(key) || key.starts_with(super::Kind::Setting.letter())
 }
 
 fn digest(key: &str, row: &[u8]) -> u64 {

@@ -526,7 +526,7 @@ async fn peer_without_user_database_is_reported() {
         fn up(&self) -> Vec<String> {
             vec!["off".into()]
         }
-        fn ask<'a>(&'a self, _: &'a str, _: bytes::Bytes, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
+        fn ask<'a>(&'a self, _: &'a str, _: Ask, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
             Box::pin(std::future::ready(Ok(disabled_response())))
         }
         fn changed(&self) -> Boxed<'_, ()> {
@@ -547,8 +547,7 @@ async fn unknown_row_kinds_are_passed_on() {
     one.open(directory.path()).await.unwrap();
     let key = Key { kind: Kind::Later('z'), ..Key::new(Kind::Group, "of tomorrow").unwrap() };
     let entries = vec![Entry { key: key.to_text(), row: sensor().encode_to_vec() }];
-    let kept =
-        Bytes::from(Ask { what: Some(ask::What::Keep(Entries { entries, next: String::new() })) }.encode_to_vec());
+    let kept = Ask { what: Some(ask::What::Keep(Entries { entries, next: String::new() })) };
     one.answer(kept).await;
     other
         .compare(&Link { to: one.clone(), is_partitioned: AtomicBool::new(false) }, "one", &Buckets::all())

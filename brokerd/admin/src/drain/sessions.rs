@@ -27,7 +27,7 @@ pub(super) type Quotas = Vec<(String, u64)>;
 
 #[derive(Clone, Copy)]
 struct MoveOptions {
-    /// Nodes of earlier versions take no batches, and neither does a cluster without replicas during a partition.
+    /// A cluster without replicas takes no batches during a partition.
     uses_batches: bool,
     moves_bridges: bool,
     /// Whether to move the sessions whose new owners have not fetched them in time.

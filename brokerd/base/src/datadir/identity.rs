@@ -21,7 +21,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// `None` for a directory of 0.5.0 or earlier.
+    /// `None` if the directory has no such file.
     fn read(directory: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(directory.join(FILE)).ok()?).ok()
     }
@@ -70,7 +70,7 @@ impl Candidate {
         (owner == rustix::process::geteuid().as_raw()).then(|| Self { record: NodeRecord::read(&path), path })
     }
 
-    /// Whether an earlier release has left sessions, users, rules or settings here.
+    /// Whether the directory has sessions, users, rules or settings.
     fn has_unclaimed_data(&self) -> bool {
         let tables = [Entry::Identities, Entry::Rules].map(|entry| entry.path(&self.path));
         let others = ["store", "settings.brokerd"].map(|name| self.path.join(name));

@@ -1,9 +1,9 @@
 //! Requests between nodes. 0.5.0 names a request by a number and often by its first byte, which its answer repeats.
 
+use proto::claims::{WillRequest, Request, Entrust, request, will_request};
 use bytes::Bytes;
 use prost::Message;
 use proto::admin::{Nothing, QueryRequest};
-use proto::claims::{Entrust, request, will_request};
 use proto::peer::{Call, LongBody, RequestBody, Response, handover};
 
 use super::Form;
@@ -154,7 +154,7 @@ pub fn decode_call(kind: u32, body: Bytes) -> Option<(Call, AnswerForm)> {
         _ => return None,
     };
     match &mut call {
-        Call::Claims(it) if let Some(request::What::Fetch(fetch)) = &mut it.what => fetch.legacy_records = true,
+        Call::Claims(Request { what: Some(request::What::Fetch(fetch)), .. }) => fetch.legacy_records = true,
         Call::SessionBatch(batch) => batch.fetches.iter_mut().for_each(|fetch| fetch.legacy_records = true),
         _ => {}
     }
@@ -169,7 +169,7 @@ fn downgrade(mut call: Call) -> Call {
             Some(request::What::Relay(relay)) => relay.entries.iter_mut().for_each(downgrade_entry),
             _ => {}
         },
-        Call::Wills(it) if let Some(will_request::Question::Take(handover)) = &mut it.question => {
+        Call::Wills(WillRequest { question: Some(will_request::Question::Take(handover)) }) => {
             handover.changes.iter_mut().for_each(downgrade_wills);
         }
         Call::Replay(replay) => {
@@ -248,9 +248,9 @@ mod tests {
         let calls: [(Call, u32, &[u8]); 28] = [
             (Call::Admin(question.into()), 1, &question_bytes),
             (Call::Query(query.into()), 1, &query_bytes),
-            (Call::Claims(claims::Request { hlc: 7, what: None }), 2, b"\x08\x07"),
+            (Call::Claims(Request { hlc: 7, what: None }), 2, b"\x08\x07"),
             (Call::SessionBatch(claims::Batch { kind: 1, ..<_>::default() }), 2, b"\x00\x10\x01"),
-            (Call::Wills(claims::WillRequest { question: Some(will_request::Question::IsInSync(7)) }), 2, b"\x01\x10\x07"),
+            (Call::Wills(WillRequest { question: Some(will_request::Question::IsInSync(7)) }), 2, b"\x01\x10\x07"),
             (Call::SharedBarrier(claims::Nodes { names: vec!["a".into()] }), 2, b"\x02\x0a\x01a"),
             (Call::Retained(<_>::default()), 3, b""),
             (Call::Rematch(<_>::default()), 4, b""),
@@ -288,13 +288,13 @@ mod tests {
 
     #[test]
     fn old_peer_gets_records_and_wills_in_its_form() {
-        let fetch = claims::Request { hlc: 1, what: Some(request::What::Fetch(<_>::default())) };
+        let fetch = Request { hlc: 1, what: Some(request::What::Fetch(<_>::default())) };
         let (Call::Claims(read), _) = decode_call(CLAIMS, fetch.encode_to_vec().into()).unwrap() else { panic!() };
         assert!(matches!(read.what, Some(request::What::Fetch(it)) if crate::legacy::form_of_fetch(&it) == Form::Legacy));
 
         let entrust = |will| {
             let what = Some(request::What::Entrust(Entrust { wills: vec![will], ..<_>::default() }));
-            Call::Claims(claims::Request { hlc: 1, what })
+            Call::Claims(Request { hlc: 1, what })
         };
         let typed = claims::Will { metadata: Some(b"\x06\0\x02\x12\x07".into()), ..<_>::default() };
         let old = claims::Will { properties: b"\x26\0\x03\x01by\0\x060::Egc".into(), ..<_>::default() };

@@ -38,7 +38,7 @@ pub struct ClientEvent {
     pub details: EventDetails,
 }
 
-/// Further fields for event rules. Events of earlier versions lack them.
+/// Further fields for event rules. A stored event may lack them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventDetails {
     /// 3 for MQTT 3.1, 4 for 3.1.1, and 5.

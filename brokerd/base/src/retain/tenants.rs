@@ -29,7 +29,7 @@ impl TenantHoldings {
     }
 }
 
-/// The message of an operator, a bridge or an earlier version names no tenant. Its mountpoint may.
+/// The message of an operator or a bridge names no tenant. Its mountpoint may.
 fn owner<'a>(roots: &'a TenantRoots, message: &'a Message) -> Option<&'a str> {
     match message.tenant() {
         "" if roots.is_empty() => None,

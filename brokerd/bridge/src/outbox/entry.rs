@@ -8,7 +8,7 @@ use crate::Envelope;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// QoS 0 messages that an earlier version queued have no identifier.
+    /// A message that waited with QoS 0 has no identifier.
     Queue(Option<PacketId>),
     /// A copy of the queued message with this sequence number. Postponed messages fill the window before it.
     Ahead(u64),

@@ -8,7 +8,6 @@ use proto::claims::batch::Kind;
 use proto::claims::{Batch, self as pb, reply};
 use brokerd_base::registry::batch::{self, MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, Owned};
-use bytes::Bytes;
 use prost::Message;
 use tokio::time::Instant;
 

@@ -114,8 +114,8 @@ impl Claims {
 }
 
 pub(super) fn encode_fetch(fetch: &Fetch) -> pb::Fetch {
-        legacy_records: false,
     pb::Fetch {
+        legacy_records: false,
         client_id: fetch.client_id.to_string(),
         epoch: fetch.epoch.0,
         after: fetch.after,

@@ -12,7 +12,6 @@ use proto::claims::{WillRequest, WillHandover, Entrust};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::LastWill;
 use bytes::Bytes;
-use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::view::View;

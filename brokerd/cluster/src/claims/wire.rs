@@ -10,7 +10,7 @@ use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
 use bytes::Bytes;
 use mqtt::session::Will;
-use mqtt::{Message as MqttMessage, MessageId, Qos, codec, topic};
+use mqtt::{MessageId, Qos, codec, topic};
 use prost::Message;
 use proto::claims::{self as pb, Refused, Reply, Request, reply, request};
 use tokio::time::{Instant, timeout_at};

@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use brokerd_base::legacy::Form;
 use bytes::{Buf, BytesMut};
 use prost::Message;
 use proto::peer::Frame;
@@ -76,11 +77,13 @@ pub(crate) struct FrameWriter<W> {
     buffer: BytesMut,
     /// Whether data was appended since the last complete flush.
     is_dirty: bool,
+    /// What the peer reads.
+    pub(crate) form: Form,
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     pub(crate) fn new(stream: W) -> Self {
-        Self { stream, buffer: BytesMut::new(), is_dirty: false }
+        Self { stream, buffer: BytesMut::new(), is_dirty: false, form: Form::Typed }
     }
 
     /// Appends a frame for the next flush. Fails if the frame is too long, which is a bug of the caller.

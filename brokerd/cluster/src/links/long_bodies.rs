@@ -9,7 +9,6 @@ use proto::peer::{PartRequest, LongBody, Call};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use platform::hash::HashMap;
-use prost::Message;
 
 use super::frames::MAX_MESSAGES_FRAME;
 use super::requests::PendingRequests;
@@ -123,7 +122,7 @@ mod tests {
 
     fn part_of(offer: &Offer, offset: usize) -> Option<usize> {
         let request = PartRequest { id: offer.reference.id, offset: offset as u64 };
-        offer.offers.part(request.encode_to_vec().into()).map(|part| part.len())
+        offer.offers.part(request).map(|part| part.len())
     }
 
     #[test]

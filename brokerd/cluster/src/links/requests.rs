@@ -195,10 +195,10 @@ mod tests {
         pending_requests.connect(link_tx, Form::Typed);
         let peer = async {
             let Some(Body::Request(request)) = link_rx.recv().await else { panic!("no question") };
-            pending_requests.on_response(Response { id: request.id, body: request.body, refused: false });
+            pending_requests.on_response(Response { id: request.id, body: "ho".into(), ..Response::default() });
         };
         let (answer, ()) = tokio::join!(pending_requests.request("b", Call::Roster("hi".into()), TIMEOUT), peer);
-        assert_eq!(answer, Ok("hi".into()));
+        assert_eq!(answer, Ok("ho".into()));
         let lost = async {
             link_rx.recv().await.unwrap();
             pending_requests.disconnect();

@@ -11,7 +11,6 @@ use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Outbound, Outcome, PeerSlot};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
-use prost::Message as _;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -222,7 +221,7 @@ impl Core {
     /// know the new owners once every CONNECT of that time is complete. From then on, the peer gets only its own
     /// messages.
     async fn complete_peer_return(&self, peer: &Peer) {
-        if !self.rematch_on_all_nodes(&Bytes::new(), &[]).await {
+        if !self.rematch_on_all_nodes(&Call::Rematch(Forward::default()), &[]).await {
             return; // the next check tries again
         }
         // Messages matched before that time must take the same path as earlier ones.
@@ -241,7 +240,7 @@ impl Core {
     /// Completes when every CONNECT now in progress on any node has ended, or a node does not answer in time. Messages
     /// published here afterwards find the sessions of these clients.
     pub(crate) async fn await_claims(&self) {
-        self.rematch_on_all_nodes(&Bytes::new(), &[]).await;
+        self.rematch_on_all_nodes(&Call::Rematch(Forward::default()), &[]).await;
     }
 
     fn other_failed_peer(&self, node: &str) -> Option<Arc<str>> {

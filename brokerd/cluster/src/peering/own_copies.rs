@@ -12,7 +12,6 @@ use brokerd_base::router::Outbound;
 use bytes::Bytes;
 use mqtt::MessageId;
 use prost::Message as _;
-use proto::peer;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::links::long_bodies::MAX_LONG_BODY;

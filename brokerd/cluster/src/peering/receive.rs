@@ -13,7 +13,7 @@ use crate::members::core::Core;
 use crate::members::full_disk::{OwnCopies, is_disk_full};
 use crate::members::peer::Peer;
 use crate::messages::inbound::{LocalContext, ReceivedMessage};
-use crate::messages::{inbound, importance, repeats, replica};
+use crate::messages::{inbound, repeats, replica};
 
 struct Frame<'a> {
     peer: &'a Arc<Peer>,
@@ -136,11 +136,11 @@ impl<'a> Frame<'a> {
                 let mut received = peer.received.lock();
                 if outcome.is_refusal() {
                     let why = match outcome {
-                        Outcome::FullThere if keeps_mqtt3 => Why::FullButKept.into(),
-                        Outcome::FullThere => Why::Full.into(),
-                        _ => Why::StoreDown.into(),
+                        Outcome::FullThere if keeps_mqtt3 => Why::FullButKept,
+                        Outcome::FullThere => Why::Full,
+                        _ => Why::StoreDown,
                     };
-                    received.refuse(generation, number, count, why);
+                    received.refuse(generation, number, count, why.into());
                 }
                 received.mark_done(generation, number);
                 drop(received);

@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(
             lease.on_response(id, 0, Duration::ZERO, NO_GRACE, Some(0)),
             Some(start + MIN_DURATION),
-            "an older node names none"
+            "0 stands for the minimum"
         );
         let id = lease.request(start, MAX_INTERVAL).id;
         assert_eq!(lease.on_response(id, 0, ms(900), NO_GRACE, Some(0)), Some(start + ms(900)));

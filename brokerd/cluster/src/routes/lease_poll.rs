@@ -52,7 +52,7 @@ mod tests {
         assert!(!LeasePoll::default().defer_response(1, pause, now), "nothing leaves without a link");
         let mut asking = LeasePoll { due: Some(now + pause), ..LeasePoll::default() };
         assert!(!asking.defer_response(2, pause / 2, now));
-        assert!(!asking.defer_response(3, Duration::ZERO, now + pause), "an older node allows no wait");
+        assert!(!asking.defer_response(3, Duration::ZERO, now + pause), "the peer allows no wait");
         assert_eq!(asking.unanswered, None);
         assert!(asking.defer_response(4, pause, now));
         assert_eq!(asking.unanswered, Some(4));
@@ -70,7 +70,7 @@ mod tests {
         };
         assert_eq!(waits(true, gap, 1, [0, 1, 5]), [false, true, false]);
         assert_eq!(waits(true, gap, 2, [0, 1, 2]), [false; 3], "the next datagram leaves too late");
-        assert_eq!(waits(false, gap, 1, [0, 1, 2]), [false; 3], "an older node");
+        assert_eq!(waits(false, gap, 1, [0, 1, 2]), [false; 3], "a peer that takes no datagrams");
         assert_eq!(waits(true, Duration::ZERO, 0, [0; 3]), [false; 3], "a small cluster");
     }
 }

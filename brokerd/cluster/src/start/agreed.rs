@@ -6,7 +6,6 @@ use std::time::Duration;
 use brokerd_base::legacy;
 use brokerd_base::registry::Service;
 use brokerd_base::router::Outbound;
-use bytes::Bytes;
 use mqtt::message::SharedMessage;
 use tokio::time::Instant;
 
@@ -14,7 +13,7 @@ use super::Cluster;
 use crate::members::peer::Peer;
 use crate::messages::queue::Queue;
 use crate::messages::replica;
-use crate::{AskError, Contact, Departure, Process, RequestHandler};
+use crate::{Contact, Departure, Process, RequestHandler};
 
 impl Cluster {
 

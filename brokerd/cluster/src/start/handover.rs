@@ -1,13 +1,11 @@
 //! The requests with which a node gives its messages to another one.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
 
 use crate::peering::{last_wills, stop_order};
 use super::Cluster;
-use crate::{AskError, RequestHandler};
+use crate::RequestHandler;
 
 impl Cluster {
     pub fn answer_handovers_with(&self, handler: Arc<dyn RequestHandler>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use proto::peer::Call;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Claim, Clock, ClusterRegistry, Epoch, Holder, LocalSessions, Loss, OwnedPage};
 use brokerd_base::retain::{Limits, Retained};
@@ -97,8 +98,9 @@ impl Member {
 struct Echo;
 
 impl RequestHandler for Echo {
-    fn answer(&self, question: Bytes) -> Boxed<'_, Bytes> {
-        Box::pin(std::future::ready(question))
+    fn answer(&self, call: Call) -> Boxed<'_, Option<Bytes>> {
+        let Call::Raft(question) = call else { unreachable!() };
+        Box::pin(std::future::ready(Some(question)))
     }
 }
 
@@ -113,9 +115,9 @@ async fn three_nodes_form_cluster_from_one_seed() {
     a.until_up(&["a", "b", "c"]).await;
     b.until_up(&["b", "a", "c"]).await;
     c.until_up(&["c", "a", "b"]).await;
-    b.cluster.answer_with(Arc::new(Echo));
+    b.cluster.answer_handoff_with(Arc::new(Echo));
     let long = Duration::from_secs(5);
-    assert_eq!(c.cluster.ask("b", "hello".into(), long).await, Ok("hello".into()));
+    assert_eq!(c.cluster.ask("b", Call::Raft("hello".into()), long).await, Ok("hello".into()));
     let claim = Claim {
         client_id: "pump".into(),
         holder: Holder::default(),
@@ -129,7 +131,7 @@ async fn three_nodes_form_cluster_from_one_seed() {
     let second = c.cluster.claims().claim(claim).await.unwrap();
     assert!(second.epoch > first.epoch);
     assert_eq!(second.previous, Some("b".to_owned()), "whichever node is its registrar");
-    assert_eq!(c.cluster.ask("d", Bytes::new(), long).await, Err(AskError::NotUp("d".into())));
+    assert_eq!(c.cluster.ask("d", Call::Raft(Bytes::new()), long).await, Err(AskError::NotUp("d".into())));
     for node in [a, b, c] {
         node.cluster.stop().await;
     }

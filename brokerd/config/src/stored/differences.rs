@@ -73,7 +73,7 @@ pub fn differing_keys(one: &[Setting], other: &[Setting]) -> Vec<String> {
         let both = [one.get(key), other.get(key)];
         let is_local = both.iter().flatten().any(|it| it.source != "default" && it.source != "stored");
         let [one, other] = both.map(|setting| setting.map(|it| canonical(&it.value)));
-        // A node of version 0.5.0 shows values that this one hides.
+        // Nodes of different releases may not hide the same values.
         let is_hidden = matches!((&one, &other), (Some(one), Some(other)) if one == HIDDEN || other == HIDDEN);
         is_local && !is_hidden && one != other
     };

@@ -13,8 +13,6 @@ use crate::reader::{Reader, redacted};
 use crate::value::Value;
 use crate::{Problem, Running, Setting, Source, TenantLimits, bridge_rules, bridges, history, sections, tenants};
 
-/// `Source` is a released enum, and cannot get a variant.
-const STORED: Source = Source::Flag("stored");
 /// The sections that can have stored units.
 const SECTIONS: [&str; 7] = ["auto_subscribe", "bridges", "history", "mqtt", "rewrite", "sparkplug", "tenants"];
 
@@ -126,7 +124,7 @@ pub fn with_units(local: &Running, units: &BTreeMap<String, Json>) -> Result<Run
     let mut r = Reader::new(storable.collect(), Vec::new());
     let mut next = Running { config: local.config.clone(), entries };
     read_storable(&mut r, &mut next.config);
-    next.config.warnings.extend(r.take_warnings().into_iter().filter(|warning| warning.source == STORED));
+    next.config.warnings.extend(r.take_warnings().into_iter().filter(|warning| warning.source == Source::Stored));
     crate::into_result(next, r)
 }
 
@@ -154,13 +152,13 @@ fn read_storable(r: &mut Reader, config: &mut crate::Config) {
 #[must_use]
 pub fn settings_of(unit: &str, value: &Json) -> Vec<Setting> {
     let row =
-        |(key, entry): (String, Entry)| Setting { value: redacted(&key, &entry), source: STORED.to_string(), key };
+        |(key, entry): (String, Entry)| Setting { value: redacted(&key, &entry), source: Source::Stored.to_string(), key };
     let entries = entries_of(unit, value).unwrap_or_default().into_iter();
     entries.filter(|(_, entry)| entry.value != Value::EmptyTable).map(row).collect()
 }
 
 fn problem(key: &str, why: impl Into<String>) -> Problem {
-    Problem { key: excerpt(key), value: None, source: STORED, why: why.into() }
+    Problem { key: excerpt(key), value: None, source: Source::Stored, why: why.into() }
 }
 
 /// As from a flag, a single value can also be read as a text or a list.
@@ -170,7 +168,7 @@ pub(super) fn entry(value: &Json) -> Entry {
         Json::Number(_) | Json::Bool(_) => Some(value.to_string()),
         _ => None,
     };
-    Entry { value: Value::from_json(value), raw, source: STORED }
+    Entry { value: Value::from_json(value), raw, source: Source::Stored }
 }
 
 fn entries_of(unit: &str, value: &Json) -> Result<Entries, Problem> {

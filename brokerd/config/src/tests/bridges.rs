@@ -111,7 +111,7 @@ fn postgres_is_written_the_same_way_in_all_sections() {
     let (bridge, store) = (&config.bridges[0], &config.persistence.postgres);
     assert_eq!((bridge.username.as_deref(), bridge.password_file.as_deref()), (Some("ann"), Some("/run/x".as_ref())));
     assert_eq!((&*store.address, &*store.database, &*store.user), ("db:6000", "m", "ann"));
-    assert!(store.is_encrypted() && store.tls_ca.as_os_str() == files::tls::ANY_CERTIFICATE);
+    assert!(store.is_encrypted() && store.tls_ca == files::tls::Trust::AnyCertificate);
     let login = &config.auth.postgres.as_ref().unwrap().backend.target;
     assert!(matches!(login, crate::AuthTarget::Sql { server, .. } if **server == *store));
 

@@ -3,7 +3,7 @@
 mod errors;
 mod verifier;
 
-use std::path::Path;
+use std::path::{PathBuf, Path};
 use std::sync::Arc;
 
 use rustls::{WantsVerifier, RootCertStore, ConfigBuilder, ClientConfig};
@@ -29,9 +29,27 @@ pub fn client(ca: &Path, own: Option<(&Path, &Path)>) -> Result<ClientConfig, St
     with_client_cert(pem::certificates(ca).and_then(client_trusting).map_err(prefix_path(ca))?, own)
 }
 
-/// A special value for the CA path that selects [`unverified_client`]. The store's released settings type has no other
-/// field that could express this.
-pub const ANY_CERTIFICATE: &str = "(any certificate)";
+/// Which servers a client accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// The certificate must contain the server's name, and be issued by a CA in this PEM file.
+    Authorities(PathBuf),
+    /// See [`unverified_client`].
+    AnyCertificate,
+}
+
+impl Trust {
+    #[must_use]
+    pub fn file(&self) -> Option<&PathBuf> {
+        if let Self::Authorities(path) = self { Some(path) } else { None }
+    }
+}
+
+impl<T: AsRef<Path>> From<T> for Trust {
+    fn from(path: T) -> Self {
+        Self::Authorities(path.as_ref().to_owned())
+    }
+}
 
 /// Like [`client`], but accepts any server, as PostgreSQL's `sslmode=require` does.
 ///

@@ -37,7 +37,7 @@ struct Row<'a> {
     expiry_interval: u32,
     is_expired: bool,
     durable: bool,
-    /// `None` for a session that an earlier version has stored.
+    /// `None` if the record of the session lacks it.
     created_at: Option<Timestamp>,
     connected_at: Option<Timestamp>,
     disconnected_at: Option<Timestamp>,

@@ -60,8 +60,7 @@ struct User<'a> {
     /// The user's own rules, as lines of an ACL file.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     rules: &'a [String],
-    /// Whether the user may do everything, because neither it nor its groups have rules. Earlier versions created such
-    /// users.
+    /// Whether the user may do everything, because neither it nor its groups have rules.
     unrestricted: bool,
     /// A generated secret, shown only once.
     #[serde(skip_serializing_if = "str::is_empty")]

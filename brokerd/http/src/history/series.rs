@@ -102,7 +102,7 @@ mod tests {
         Snapshot { at, values: values.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect() }
     }
 
-    /// Rows written by earlier versions rely on these positions.
+    /// Stored rows rely on these positions.
     #[test]
     fn metric_positions_are_stable() {
         let names: Vec<_> = names().collect();

@@ -50,19 +50,19 @@ pub struct Dropped {
 impl Outputs {
     /// Sets whether steps list the messages that they drop. A step that lists one also sets [`Self::fills`].
     pub fn list_drops(&mut self, is_wanted: bool) {
-        self.messages.drops = is_wanted.then(Vec::new);
+        self.drops = is_wanted.then(Vec::new);
     }
 
     /// Whether [`Self::take_drops`] has any.
     #[must_use]
     #[inline]
     pub fn has_drops(&self) -> bool {
-        self.messages.drops.as_ref().is_some_and(|drops| !drops.is_empty())
+        self.drops.as_ref().is_some_and(|drops| !drops.is_empty())
     }
 
     /// Takes the listed messages. Call this after each step, because they do not name their session.
     pub fn take_drops(&mut self) -> Vec<Dropped> {
-        self.messages.drops.as_mut().map(std::mem::take).unwrap_or_default()
+        self.drops.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     #[inline]
@@ -85,11 +85,11 @@ impl Outputs {
             DropReason::Expired => &mut self.tally.expired,
             DropReason::ControlCharacter => &mut self.tally.control_character,
         } += 1;
-        self.messages.drop_count += 1;
+        self.drop_count += 1;
         let message = body.map(|it| it.message.clone());
         let displaced_by = newer.filter(|_| body.is_none()).map(|it| it.message.clone());
-        self.messages.last_drop = Some(Dropped { reason, qos, message, displaced_by });
-        if self.messages.drops.is_some() {
+        self.last_drop = Some(Dropped { reason, qos, message, displaced_by });
+        if self.drops.is_some() {
             self.list_drop(reason, qos, body, newer);
         }
     }
@@ -97,7 +97,7 @@ impl Outputs {
     #[cold]
     #[inline(never)]
     fn list_drop(&mut self, reason: DropReason, qos: Qos, body: Option<&Delivery>, newer: Option<&Delivery>) {
-        if let Some(drops) = &mut self.messages.drops {
+        if let Some(drops) = &mut self.drops {
             let [message, displaced_by] = [body, newer].map(|it| it.map(|delivery| delivery.message.clone()));
             drops.push(Dropped { reason, qos, message, displaced_by });
             self.fills = true;

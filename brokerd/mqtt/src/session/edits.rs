@@ -168,11 +168,11 @@ impl Outputs {
     #[must_use]
     #[inline]
     pub const fn drop_count(&self) -> u64 {
-        self.messages.drop_count
+        self.drop_count
     }
 
     /// The last dropped message. It has `displaced_by` only if it lacks `message`.
     pub const fn take_last_drop(&mut self) -> Option<Dropped> {
-        self.messages.last_drop.take()
+        self.last_drop.take()
     }
 }

@@ -105,7 +105,7 @@ impl HistoryQueue<'_> {
         }
     }
 
-    /// Makes the times of arrival ascend, as [`Self::seq_at`] needs. Messages that an earlier version has queued get the
+    /// Makes the times of arrival ascend, as [`Self::seq_at`] needs. Messages without a time get the
     /// time of their predecessor.
     pub fn repair_times(&mut self, now: Time) {
         self.0.outbound.repair_times(now);

@@ -82,6 +82,12 @@ pub struct Outputs {
     pub tally: Tally,
     /// The pool for messages in events.
     pub messages: Pool,
+    /// See [`Self::list_drops`].
+    pub(super) drops: Option<Vec<super::Dropped>>,
+    /// See [`Self::take_last_drop`].
+    pub(super) last_drop: Option<super::Dropped>,
+    /// See [`Self::drop_count`].
+    pub(super) drop_count: u64,
 }
 
 impl Outputs {

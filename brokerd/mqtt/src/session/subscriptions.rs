@@ -165,11 +165,11 @@ impl Subscriptions {
         granted.sort_unstable_by_key(|one| one.serial.wrapping_sub(first_serial));
         let mut restored = Self { first_serial, serials, ..Self::new(0) };
         for mut one in granted {
-            // Earlier versions stored `$queue/filter` as a plain filter, perhaps beside its long form.
+            // A record may have `$queue/filter` as a plain filter, perhaps beside its long form.
             if let Cow::Owned(expanded) = topic::expand_queue(&one.filter) {
                 (one.filter, one.options.no_local) = (expanded.into(), false);
             }
-            // A node of 0.5.0 keeps a suspended subscription in the record when its client subscribes again.
+            // A record may have a suspended subscription beside the one that has replaced it.
             if restored.may_have_suspended {
                 restored.remove(&one.filter);
             }

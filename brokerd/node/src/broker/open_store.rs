@@ -138,7 +138,7 @@ async fn mysql(_: &config::SqlServer, _: &Readiness) -> anyhow::Result<Arc<dyn B
 
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 fn sql_settings(server: &config::SqlServer) -> store::ServerSettings {
-    let tls = if server.is_encrypted() { store::Tls::Verified(server.tls_ca.clone()) } else { store::Tls::Off };
+    let tls = if server.is_encrypted() { store::Tls::On(server.tls_ca.clone()) } else { store::Tls::Off };
     store::ServerSettings {
         password_file: server.password_file.clone(),
         database: server.database.clone(),

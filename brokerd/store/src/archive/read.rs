@@ -21,7 +21,7 @@ pub(super) struct Records {
     parts_read: u16,
     /// The number of parts; 0 while it is unknown.
     parts: u16,
-    /// Whether a part of version 2 was read. The number of parts in a later part of version 1, from an older node, is
+    /// Whether a part of version 2 was read. The number of parts in a later part of version 1 is
     /// then ignored.
     has_v2_part: bool,
     seen: Contents,

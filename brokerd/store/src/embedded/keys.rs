@@ -50,7 +50,7 @@ pub(crate) const BATCH: u8 = b'b';
 
 /// `u`: only in a replica. The messages that were moved to its importer.
 pub(crate) const MOVED_MESSAGES: u8 = b'u';
-/// `v`: replaces [`COMMITS`] in a replica with moved messages, so that earlier versions treat it as stale.
+/// `v`: replaces [`COMMITS`] in a replica with moved messages, which must not pass for a complete copy.
 pub(crate) const MOVED_COMMITS: u8 = b'v';
 /// `y`: the number of durable commits, if the store is replicated. Of two copies, the higher count is newer.
 pub(crate) const COMMITS: u8 = b'y';

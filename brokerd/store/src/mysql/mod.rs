@@ -78,7 +78,7 @@ impl Mysql {
             .pass(Some(&settings.password).filter(|password| !password.is_empty()))
             .db_name(Some(&settings.database))
             .init(init);
-        if let Tls::Verified(authorities) = &settings.tls {
+        if let Tls::On(authorities) = &settings.tls {
             stream::client_config(authorities)?; // a wrong file prevents the start, but later only delays connections
         }
         Ok(Self {
@@ -92,7 +92,7 @@ impl Mysql {
     /// Reads the CA file again for every connection, so that replacing it needs no restart.
     async fn open(&self, options: Opts) -> Result<Conn, mysql_async::Error> {
         match &self.tls {
-            Tls::Verified(authorities) if options.socket().is_none() => {
+            Tls::On(authorities) if options.socket().is_none() => {
                 let trust = stream::client_config(authorities).map_err(std::io::Error::other)?;
                 Box::pin(tunnel::connect(options, trust)).await
             }

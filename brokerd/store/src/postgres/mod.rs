@@ -83,7 +83,7 @@ impl Postgres {
         );
         let tls = match &settings.tls {
             Tls::Off => None,
-            Tls::Verified(authorities) => Some(Connector::new(authorities)?),
+            Tls::On(authorities) => Some(Connector::new(authorities)?),
         };
         config.ssl_mode(if tls.is_some() { SslMode::Require } else { SslMode::Disable });
         Ok(Self { config, password: Password::new(None, None), tls, init_sql })

@@ -17,7 +17,7 @@ use crate::stream::{self, Stream};
 pub(super) struct Connector(Arc<ClientConfig>);
 
 impl Connector {
-    pub(super) fn new(authorities: &Path) -> Result<Self, String> {
+    pub(super) fn new(authorities: &files::tls::Trust) -> Result<Self, String> {
         stream::client_config(authorities).map(Self)
     }
 

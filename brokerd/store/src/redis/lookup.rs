@@ -30,7 +30,7 @@ impl Server {
             password: database.password.clone(),
             database: database.name.parse().map_err(|_| "the database of Redis must be a number")?,
             timeout: database.timeout,
-            authorities: database.tls_ca.as_ref().map(read).transpose()?,
+            authorities: database.tls_ca.as_ref().and_then(files::tls::Trust::file).map(read).transpose()?,
             ..RedisSettings::new(database.address.clone())
         };
         Link::new(&settings, None).map(Self).map_err(|error| error.to_string())

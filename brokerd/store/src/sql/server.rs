@@ -56,12 +56,11 @@ pub(crate) trait Server: std::fmt::Debug + Send + Sync + 'static {
     const UNSAFE_SETTINGS: &'static str;
     /// Waits until no other node is creating tables.
     const LOCK: &'static [&'static str];
-    /// Whether creating tables requires the lock. If not, the lock still serves nodes of older versions, which rely on
-    /// it.
+    /// Whether creating tables requires the lock. If not, the lock only spares nodes that start together a conflict.
     const IS_LOCK_NEEDED: bool;
     const UNLOCK: &'static str;
     const TABLES: &'static [&'static str];
-    /// Creates `brokerd_owner`, which the databases of 0.5.0 and earlier lack.
+    /// Creates `brokerd_owner`, which a database with the other tables may lack.
     const OWNER_TABLE: &'static str;
 
     async fn connect(&self) -> Result<Self::Link, Fault>;

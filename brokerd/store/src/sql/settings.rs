@@ -5,8 +5,7 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tls {
     Off,
-    /// Encrypted. The server's certificate must contain its name, and be issued by a CA in this PEM file.
-    Verified(PathBuf),
+    On(files::tls::Trust),
 }
 
 /// The address of a server, and the login. The password is never printed.

@@ -89,7 +89,7 @@ async fn galera_tables_are_created_concurrently() {
     }
 }
 
-/// Nodes of older versions rely on this lock while they create the tables.
+/// Other nodes wait for this lock while they create the tables.
 #[test]
 fn open_waits_for_schema_lock() {
     let server = Server::start(Kind::Mariadb);

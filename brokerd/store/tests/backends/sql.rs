@@ -151,7 +151,7 @@ pub(crate) fn assert_certificate_is_verified(kind: Kind) {
     let trusting = |name: &str, pem: String| {
         let path = files.path().join(name);
         std::fs::write(&path, pem).unwrap();
-        ServerSettings { address: address.clone(), tls: store::Tls::Verified(path), ..settings.clone() }
+        ServerSettings { address: address.clone(), tls: store::Tls::On(path.into()), ..settings.clone() }
     };
     let runtime = runtime();
     let opened = runtime.block_on(open(trusting("own.pem", own.cert.pem())));

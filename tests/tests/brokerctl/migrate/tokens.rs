@@ -172,7 +172,7 @@ async fn name_of_a_variable_is_no_secret() {
 fn sign(algorithm: &str, key: &[u8], message: &[u8]) -> Vec<u8> {
     let random = SystemRandom::new();
     let by_curve = |curve| {
-        EcdsaKeyPair::from_pkcs8(curve, key, &random).unwrap().sign(&random, message).unwrap().as_ref().to_vec()
+        EcdsaKeyPair::from_pkcs8(curve, key).unwrap().sign(&random, message).unwrap().as_ref().to_vec()
     };
     match algorithm {
         "ES256" => by_curve(&signature::ECDSA_P256_SHA256_FIXED_SIGNING),

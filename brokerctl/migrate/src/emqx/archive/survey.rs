@@ -20,7 +20,7 @@ use crate::Error;
 use files::words::printable;
 
 /// The chain of authenticators for listeners without their own.
-pub const GLOBAL_CHAIN: &str = "mqtt:global";
+pub(crate) const GLOBAL_CHAIN: &str = "mqtt:global";
 const MAX_TEXT_SIZE: u64 = 16 << 20;
 const MAX_CHAINS: usize = 1000;
 /// One reason closes the listeners, so more only help the operator.
@@ -33,7 +33,7 @@ const MAX_RULE_BYTES: u64 = 16 << 20;
 #[derive(Default)]
 pub struct Survey {
     pub path: PathBuf,
-    pub release: Option<Release>,
+    pub(crate) release: Option<Release>,
     /// Whether EMQX ran with the security profile `hardened`.
     pub is_hardened: bool,
     /// The text of `cluster.hocon`.
@@ -226,7 +226,7 @@ impl Survey {
     }
 
     /// Where the report points for what is not in `cluster.hocon`.
-    pub fn place(&self) -> Location {
+    pub(crate) fn place(&self) -> Location {
         Location { file: self.path.display().to_string(), line: 0 }
     }
 
@@ -247,7 +247,7 @@ impl Survey {
     }
 
     /// The rules as `acl.conf` would have them. `None` if there are too many.
-    pub fn rule_terms(&self) -> Option<Terms> {
+    pub(crate) fn rule_terms(&self) -> Option<Terms> {
         let mut terms = Vec::new();
         for (owner, rules) in self.rules.as_ref()? {
             let whose = match owner.kind_and_name() {

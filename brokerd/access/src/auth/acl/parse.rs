@@ -29,8 +29,7 @@ impl Acl {
         Self::parse_with(text, Pattern::parse)
     }
 
-    /// The rules of the user database have no regular expressions. Earlier versions could not read them, and each user
-    /// would compile its own.
+    /// The rules of the user database have no regular expressions, because each user would compile its own.
     pub(in crate::auth) fn parse_stored(text: &str) -> Result<Self, BadLine> {
         let acl = Self::parse(text)?;
         let has_regex =

@@ -1,16 +1,14 @@
 //! The protocol-specific part of a backend: builds a request from a client's values, and sends it.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use files::tls::Keys;
+use files::tls::{Trust, Keys};
 use brokerd_base::http_client::{JSON, HttpError, HttpService, self, HttpPool, HttpRequest};
 use brokerd_config::{self as config, AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use rules::Filling;
-use rustls::ClientConfig;
 use serde_json::{Map, Value};
 use store::lookup::{Cell, Database, Lookup, LookupError, Query, Rows};
 
@@ -84,7 +82,7 @@ impl Secrets {
                 (word("secret_file", &service.secret_file)?, service.headers_file.as_ref().map(read).transpose()?, tls)
             }
             AuthTarget::Sql { server, .. } => {
-                let tls = server.is_encrypted().then_some(&server.tls_ca);
+                let tls = server.tls_ca.file().filter(|_| server.is_encrypted());
                 (password(&server.password, &server.password_file)?, None, tls.into_iter().collect())
             }
             AuthTarget::Redis { server, .. } => {
@@ -98,7 +96,7 @@ impl Secrets {
 
 impl Driver {
     pub(super) fn new(settings: &AuthBackend, secrets: Secrets) -> Result<Self, AccessError> {
-        let database = |address: &str, name: String, user: Option<String>, tls_ca: Option<PathBuf>, query: Query| {
+        let database = |address: &str, name: String, user: Option<String>, tls_ca: Option<Trust>, query: Query| {
             let (password, timeout) = (secrets.secret.clone(), settings.timeout);
             let database = Database { address: address.to_owned(), name, user, password, tls_ca, timeout };
             Lookup::new(&database, query).map(Connections::Database)
@@ -124,7 +122,7 @@ impl Driver {
             }
             AuthTarget::Redis { server, .. } => {
                 let (name, user) = (server.database.to_string(), server.user.clone());
-                database(&server.address, name, user, server.tls_ca.clone(), Query::Redis)
+                database(&server.address, name, user, server.tls_ca.as_ref().map(Trust::from), Query::Redis)
             }
         };
         Ok(Self { connections: connections.map_err(|why| backend_error(settings, why))?, secrets })

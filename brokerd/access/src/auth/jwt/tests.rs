@@ -79,7 +79,7 @@ fn jwt_signature_needs_matching_algorithm() {
     let random = SystemRandom::new();
     let pair = |algorithm| {
         let pkcs8 = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
-        EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref(), &random).unwrap()
+        EcdsaKeyPair::from_pkcs8(algorithm, pkcs8.as_ref()).unwrap()
     };
     let (p256, p384) = (pair(&ECDSA_P256_SHA256_FIXED_SIGNING), pair(&ECDSA_P384_SHA384_FIXED_SIGNING));
     let ed25519 = Ed25519KeyPair::from_pkcs8(Ed25519KeyPair::generate_pkcs8(&random).unwrap().as_ref()).unwrap();

@@ -106,7 +106,7 @@ async fn clock_a_year_ahead_is_refused() {
         request::What::Claim(pb::Claim { client_id: id.clone(), known: epoch, ..pb::Claim::default() }),
     ] {
         let request = pb::Request { hlc: wall_micros(), what: Some(what) };
-        sim.nodes["b"].claims.handle("a", request.encode_to_vec().into()).await;
+        sim.nodes["b"].claims.handle("a", request).await;
         assert_eq!(sim.row("b", &id), None);
         assert!(sim.nodes["b"].clock.high_water() < limit);
     }
@@ -279,11 +279,13 @@ async fn garbage_requests_change_nothing() {
             random.to_be_bytes()[0]
         };
         let bytes: Vec<u8> = (0..length % 64).map(|_| next()).collect();
-        sim.nodes["a"].claims.handle("b", bytes.into()).await;
+        if let Some((call, _)) = brokerd_base::legacy::decode_call(2, bytes.into()) {
+sim.nodes["a"].claims.answer("b", call).await;
+}
     }
     let owned = vec![pb::Owned::default(); 1_001];
     let too_many = pb::Request { hlc: 0, what: Some(request::What::Announce(pb::Announce { owned })) };
-    let answer = sim.nodes["a"].claims.handle("b", too_many.encode_to_vec().into()).await;
+    let answer = sim.nodes["a"].claims.handle("b", too_many).await;
     let answer = pb::Reply::decode(answer).unwrap();
     assert!(matches!(answer.what, Some(reply::What::Refused(_))), "{answer:?}");
     assert_eq!(sim.nodes["a"].claims.rows(), 0);
@@ -464,7 +466,7 @@ async fn only_nodes_that_may_have_the_id_are_asked() {
     sim.settle().await;
     let claim = pb::Claim { client_id: id.clone(), ..pb::Claim::default() };
     let late = pb::Request { hlc: 0, what: Some(request::What::Claim(claim)) };
-    registrar.claims.record_late_request(late.encode_to_vec().into());
+    registrar.claims.record_late_request(late);
     sim.claim("a", &other).await;
     assert_eq!(searched(), 1, "no claim of this id was late");
     sim.claim("a", &id).await;

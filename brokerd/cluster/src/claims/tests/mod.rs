@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use proto::peer::Call;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Fetched, MovingPage, OwnedPage, RelayResult, WillPage};
 use prost::Message;
@@ -145,8 +146,8 @@ struct Net {
 }
 
 impl Net {
-    fn check_size(&self, body: &Bytes) -> bool {
-        let fits = body.len() <= MAX_BODY;
+    fn check_size(&self, bytes: usize) -> bool {
+        let fits = bytes <= MAX_BODY;
         self.oversized.fetch_add(usize::from(!fits), Ordering::Relaxed);
         fits
     }
@@ -196,17 +197,17 @@ impl Peers for Links {
         self.net.blocked.lock().iter().any(|(from, _)| *from == self.from)
     }
 
-    fn request(&self, node: &str, body: Bytes, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
+    fn request(&self, node: &str, call: Call, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>> {
         let to = node.to_owned();
         Box::pin(async move {
             self.net.requests.fetch_add(1, Ordering::Relaxed);
             let open = self.net.open.lock().entry((self.from.clone(), to.clone())).or_default().clone();
             self.net.max_open.fetch_max(Arc::strong_count(&open) - 1, Ordering::Relaxed);
             self.net.delay().await;
-            if !self.net.check_size(&body) {
+            if !self.net.check_size(call.encoded_len()) {
                 return Err(AskError::TooLong(to));
             }
-            match pb::Request::decode(body.clone()).ok().and_then(|request| request.what) {
+            match if let Call::Claims(request) = &call { &request.what } else { &None } {
                 Some(request::What::Announce(page)) => self.net.pages.lock().push((to.clone(), page.owned.len())),
                 Some(request::What::Lookup(_)) => drop(self.net.lookups.fetch_add(1, Ordering::Relaxed)),
                 _ => {}
@@ -215,13 +216,13 @@ impl Peers for Links {
             let is_cut = |a: &str, b: &str| self.net.blocked.lock().contains(&(a.to_owned(), b.to_owned()));
             let answer = match target {
                 Some(target) if !is_cut(&self.from, &to) => {
-                    timeout(deadline, target.handle(&self.from, body)).await.ok()
+                    timeout(deadline, target.answer(&self.from, call)).await.ok()
                 }
                 _ => None,
             };
             self.net.delay().await;
-            match answer.filter(|answer| !is_cut(&to, &self.from) && self.net.check_size(answer)) {
-                Some(answer) => Ok(answer),
+            match answer.filter(|answer| !is_cut(&to, &self.from) && self.net.check_size(answer.as_ref().map_or(0, Bytes::len))) {
+                Some(answer) => answer.ok_or(AskError::Declined(to)),
                 None => {
                     tokio::time::sleep(deadline).await;
                     Err(AskError::Silent(to))

@@ -342,7 +342,7 @@ async fn invalid_will_or_clock_is_refused() {
     let send = |wills: Vec<pb::Will>| {
         let entrust = pb::Entrust { wills, ..pb::Entrust::default() };
         let request = pb::Request { hlc: wall_micros(), what: Some(request::What::Entrust(entrust)) };
-        sim.nodes["b"].claims.handle("a", request.encode_to_vec().into())
+        sim.nodes["b"].claims.handle("a", request)
     };
     for (number, change) in changes.iter().enumerate() {
         let mut bad = good.clone();

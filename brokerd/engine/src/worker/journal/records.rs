@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use store::legacy::Form;
-use mqtt::session::{EndCause, Delivery, Granted, MessageMeta, SessionSnapshot, Stage};
+use mqtt::session::{EndCause, Delivery, MessageMeta, SessionSnapshot, Stage};
 use store::{SessionDetails, Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
@@ -13,7 +13,6 @@ use mqtt::{Message, PacketId, Time};
 
 use crate::worker::sessions::entry::Entry;
 use store::Membership;
-use crate::worker::sessions::replays::RetainedReplays;
 
 /// Converts a queued message. The body may later be moved to a shared record. Only a message that expires needs the clock.
 pub(crate) fn to_entry(delivery: Delivery, clock: impl FnOnce() -> Reading) -> store::Entry {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mqtt::session::Delivery;
-use mqtt::{Message, MessageId, PacketId, Receipt};
+use mqtt::{Message, MessageId, PacketId};
 
 use crate::worker::journal::records;
 use crate::worker::parts::intake::EchoCheck;

@@ -255,11 +255,4 @@ mod tests {
         assert_eq!((std::iter::from_fn(|| events.pop()).count(), events.bytes), (11, 0));
     }
 
-    #[test]
-    fn named_message_stays_within_the_packet_size() {
-        let (message, id) = (Message::new("t", &[], b"x"), "c".repeat(10_000));
-        let publisher = Publisher { client_id: &id, username: Some("ann") };
-        let size = u32::try_from(message.with_metadata(mqtt::Metadata::of(Some(publisher), "")).properties().len() + 1).unwrap();
-        assert!(fits_with_publisher(&message, publisher, size) && !fits_with_publisher(&message, publisher, size - 1));
-    }
 }

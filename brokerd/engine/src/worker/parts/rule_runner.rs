@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use sparkplug::Birth;
 
 use crate::worker::parts::message_events::WaitingEvent;
-use crate::worker::parts::presence::{NODE_FAILED, scope};
+use crate::worker::parts::presence::NODE_FAILED;
 use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 
 /// Well below the step limit of a rule, so that two expensive messages never share a turn.

@@ -15,7 +15,7 @@ use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::ids::IdIndex;
 use crate::worker::sessions::replays::RetainedReplays;
 
-/// The place of a session in its worker's table. The released types of the router have the bare number.
+/// The place of a session in its worker's table. The router has the bare number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Slot(pub(crate) u32);
 

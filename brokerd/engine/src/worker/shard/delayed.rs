@@ -6,7 +6,7 @@ use crate::worker::parts::client_log::limit_texts::share_text;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Metadata, Publisher, Message, MessageId, Qos, ReasonCode, Time};
+use mqtt::{Metadata, Message, MessageId, Qos, ReasonCode, Time};
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};

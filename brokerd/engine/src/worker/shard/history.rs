@@ -10,7 +10,7 @@ use brokerd_base::router::{ANY_HISTORY_FILTER, NodeTag};
 use brokerd_base::time::{Reading, wall_millis};
 use brokerd_config::History;
 use mqtt::session::{Delivery, Granted, Recorded, Session};
-use mqtt::{Receipt, Time, Version};
+use mqtt::{Time, Version};
 use store::{Sid, State, UnixMillis};
 
 use store::SessionDetails;

@@ -3,7 +3,7 @@
 
 use brokerd_base::router::{GroupDelivery, PeerSet, Target};
 use mqtt::codec::{self, PublishOut};
-use mqtt::{Publisher, Message, PacketId, Qos, Version};
+use mqtt::{Message, PacketId, Qos, Version};
 use mqtt::session::Reclaim;
 
 use crate::worker::sessions::entry::Entry;

@@ -372,7 +372,7 @@ impl Shard {
     fn configure_events(&mut self) {
         let (settings, has_rules) = (&self.shared.settings, self.rule_runner.needs_client_events());
         self.presence.enable_if(has_rules || settings.presence);
-        self.presence.set_has_rules(has_rules, settings.decode.max_packet_size);
+        self.presence.set_has_rules(has_rules);
         let needs_publishers =
             !settings.publisher_filters.is_empty() || !self.message_events.history_filters.is_empty();
         self.message_events.configure(self.rule_runner.needed_message_events(), needs_publishers);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_base::trace::SparkplugSample;
 use mqtt::message::SharedMessage;
-use mqtt::{Publisher, Message, Qos};
+use mqtt::{Message, Qos};
 use mqtt::topic::MAX_TEXT;
 use sparkplug::{Birth, Kind, Topic};
 

@@ -11,7 +11,6 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, Qos};
 
 use crate::worker::mailbox::command::Command;
-use crate::worker::parts::groups::job_key;
 use crate::worker::parts::outbox::{OutboxRow, Receivers, needs_commit};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Metadata, Publisher, Message, PacketId, Qos, ReasonCode, topic};
+use mqtt::{Metadata, Message, PacketId, Qos, ReasonCode, topic};
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::Mailboxes;

@@ -115,7 +115,7 @@ impl Applicant<'_> {
         .await
     }
 
-    /// A store without a record is new, or from 0.5.0 or earlier. A cluster takes it as it is, because it upgrades one
+    /// A store may have sessions but no owner record. A cluster takes it as it is, because it upgrades one
     /// node at a time. A standalone node would adopt all its sessions, so it needs a sign that they are its own.
     async fn check_unowned(&self) -> Result<bool, Error> {
         if !self.credentials.is_standalone() {

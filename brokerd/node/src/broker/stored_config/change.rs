@@ -205,7 +205,7 @@ impl StoredConfig {
 
     /// Leaves out a unit whose row has changed since its draft.
     async fn store(&self, drafts: &Drafts, author: &str) -> (Vec<Written>, NodeResults) {
-        let keys: Vec<Key> = drafts.keys().filter_map(|unit| Key::new(settings::KIND, unit).ok()).collect();
+        let keys: Vec<Key> = drafts.keys().filter_map(|unit| Key::new(brokerd_access::identities::Kind::Setting, unit).ok()).collect();
         let write = |key: &Key, row: &mut Row, stamp: Stamp| {
             let draft = drafts.get(&*key.name).ok_or(orders::Refusal::Unknown)?;
             if row.about.as_ref().map_or(0, |about| Versions::parse(&about.definition).id()) != draft.old.id() {

@@ -96,7 +96,7 @@ impl<'a> OpenChoices<'a> {
         Ok(())
     }
 
-    /// Nodes of 0.5.0 list no mountpoint for a listener without one.
+    /// A missing mountpoint counts like an empty one.
     fn add_peer(&mut self, settings: &[Setting]) {
         let value = |key: &str| settings.iter().find(|it| it.key == key).map(|it| it.value.trim_matches('"'));
         let listeners = settings.iter().filter(|it| it.key.starts_with("listeners."));

@@ -62,7 +62,7 @@ impl BatchPosition {
         row
     }
 
-    /// `None` for the row of an earlier version, which has only the mark.
+    /// `None` for a row that has only the mark.
     pub(super) fn decode(row: &[u8]) -> Option<Self> {
         let &[high, middle, low, unsynced] = row.get(size_of::<DirectoryMark>()..)? else { return None };
         Some(Self { number: u32::from_be_bytes([0, high, middle, low]).into(), unsynced })

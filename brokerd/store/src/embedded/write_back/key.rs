@@ -46,7 +46,7 @@ impl Position {
             (Table::Flight, 17) => (long(0), key[8].into(), 9, long(9)),
             (Table::Flight, 11) => (long(0), key[8].into(), 9, short(9).into()),
             (Table::Sessions, 20) if key[..2] == [NOTE_KEY_PREFIX, b'o'] => (long(2), short(10), 12, long(12)),
-            // An earlier version ignores the log. With the count of commits in it, that version finds its copy stale.
+            // It changes with every commit.
             (Table::Sessions, 1) if key == [COMMITS] => (0, u16::MAX, 1, 0),
             _ => return None,
         };

@@ -314,7 +314,7 @@ impl<E: Engine> Engine for WriteBack<E> {
 }
 
 impl<E: Engine> Drop for WriteBack<E> {
-    /// Leaves a directory that an earlier version can read completely.
+    /// Spares the next start the replay of the log.
     fn drop(&mut self) {
         let _ = self.empty_log(); // the log stays valid, and the engine reports its failures
     }

@@ -152,7 +152,7 @@ fn cache_behaves_like_its_tables_across_kills() {
         }
         drop(engine);
         assert_same_tables(&tables, &model, seed);
-        assert_eq!(rows(&tables, Table::Log, ALL, 1), [], "an earlier version reads no log");
+        assert_eq!(rows(&tables, Table::Log, ALL, 1), [], "a stop empties the log");
     }
 }
 
@@ -196,7 +196,7 @@ fn lost_commit_removes_the_count_from_the_log() {
     let tables = Arc::default();
     let engine = open(&tables);
     commit(&engine, &[(Table::Sessions, vec![COMMITS], Some(vec![9]))], true).unwrap();
-    assert_eq!(tables.get(Table::Sessions, &[COMMITS]), Ok(None), "an earlier version finds this copy stale");
+    assert_eq!(tables.get(Table::Sessions, &[COMMITS]), Ok(None), "the count is only in the log");
     std::mem::forget(engine);
     let stale = WriteBack::open(tables, true).unwrap();
     assert_eq!(kill_and_open(stale).get(Table::Sessions, &[COMMITS]), Ok(None));

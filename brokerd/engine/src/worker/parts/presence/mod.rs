@@ -43,7 +43,7 @@ pub(crate) struct PresenceEvents {
     node: Arc<str>,
     /// Stays true after the last event rule is removed, because other nodes hold the last events of the connected clients.
     is_on: bool,
-    /// `mqtt.max_packet_size`, while rules select events. Events then have the scope of their client.
+    /// Whether rules select events. Events then have the scope of their client.
     needs_scope: bool,
     /// Whether a clean start is closing the earlier connection of its client.
     is_discarding: bool,
@@ -78,7 +78,7 @@ impl PresenceEvents {
         self.is_on |= is_needed;
     }
 
-    pub(crate) fn set_has_rules(&mut self, has_rules: bool, max_packet_size: u32) {
+    pub(crate) fn set_has_rules(&mut self, has_rules: bool) {
         self.needs_scope = has_rules;
     }
 

@@ -18,7 +18,7 @@ use crate::worker::sessions::table::{SessionHandle, Sessions, Slot};
 /// The maximum number of single message ids that move with a session.
 const MAX_MOVING_IDS: usize = 8_192;
 
-/// Encodes an unreachable node among the watermarks of a page. Older nodes ignore the sequence 0.
+/// Encodes an unreachable node among the watermarks of a page. No watermark has the sequence 0.
 pub(crate) const fn gap_marker(node: NodeTag) -> MessageId {
     MessageId { origin: node.origin(0), worker: u16::MAX, sequence: 0 }
 }
