@@ -15,7 +15,7 @@ use brokerd::embed::{Builder, Config};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let store = Arc::new(Store::start(Arc::new(Maps::default()), Settings::default()));
+    let store = Arc::new(Store::embedded(Arc::new(Maps::default()), Settings::default())?);
     let config = Config::ephemeral().set("listeners.tcp.default.bind", "127.0.0.1:0");
     let broker = Builder::new(config).store(store.clone()).start().await?;
     println!("the broker on {:?} uses the store `{}`", broker.listener_address("tcp:default"), store.caps().name);

@@ -1,7 +1,6 @@
 //! Runs an operator's query that reads users or permissions, independently of the store's tables. Values reach the
 //! server only as parameters. The caller limits the time and the number of concurrent queries.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;

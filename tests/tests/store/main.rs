@@ -32,6 +32,7 @@ mod planned_work;
 mod quorum;
 mod raft;
 mod released;
+mod released_details;
 mod replica_nodes;
 mod replicas;
 mod retained_replay;

@@ -23,7 +23,7 @@ fn read_fixture(name: &str) -> String {
     std::fs::read_to_string(fixture_path(name)).unwrap()
 }
 
-fn options(backend: &str, settings: &[(&str, &str)]) -> NodeOptions {
+pub(crate) fn options(backend: &str, settings: &[(&str, &str)]) -> NodeOptions {
     let node = NodeOptions::single("n1").set("persistence.backend", backend);
     settings.iter().fold(node, |node, (key, value)| node.set(&format!("persistence.{backend}.{key}"), value))
 }

@@ -19,7 +19,7 @@ use brokerd_engine::worker::{Cursor, IndexedRow, Page};
 use bytes::Bytes;
 use prost::Message;
 use proto::admin::node_question::Question;
-use proto::admin::{NodeAnswer, NodeQuestion, node_answer};
+use proto::admin::{NodeAnswer, node_answer};
 
 const WORKERS: usize = 2;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use brokerd_base::registry::Boxed;
 use brokerd_base::retain::Buckets;
-use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use proto::identities::credential::Fate;

@@ -1,7 +1,6 @@
 //! Lists and purges the queue of a client whose session is on this node.
 
 use brokerd_engine::worker::{QueueError, QueueListing, QueuedMessage};
-use mqtt::Publisher;
 use mqtt::session::Stage;
 use proto::admin::{QueryPurged, QueryQueue, QueryQueuePage, QueryQueued};
 

@@ -140,7 +140,7 @@ impl<'a> Frame<'a> {
                         Outcome::FullThere => Why::Full,
                         _ => Why::StoreDown,
                     };
-                    received.refuse(generation, number, count, why.into());
+                    received.refuse(generation, number, count, why as i32);
                 }
                 received.mark_done(generation, number);
                 drop(received);

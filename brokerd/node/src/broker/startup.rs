@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use super::tables;
 use super::handover::Handover;
-use brokerd_access::identities::Peers;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{Admin, Asker, BridgeControl, Nodes, ThisNode};
 use brokerd_admin::health::Health;

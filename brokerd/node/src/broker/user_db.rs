@@ -7,13 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_access::identities::{self, Identities, Peers, Review};
+use brokerd_access::identities::{Identities, Peers, Review};
 use brokerd_base::alarms::{AlarmCause, Board, Description, command_with_name};
 use brokerd_base::datadir::Entry;
 use brokerd_base::registry::Boxed;
-use brokerd_cluster::{Cluster, Member, MemberState, RequestHandler};
 use brokerd_engine::worker::Workers;
-use bytes::Bytes;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

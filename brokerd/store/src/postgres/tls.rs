@@ -1,7 +1,6 @@
 //! Adapts our TLS client to the PostgreSQL driver.
 
 use std::io;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -16,8 +16,6 @@ use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, RequestHandler};
 use brokerd_engine::worker::Workers;
 use bytes::Bytes;
-use prost::Message;
-use store::UnixMillis;
 
 use super::NodeParts;
 

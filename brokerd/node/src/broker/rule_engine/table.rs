@@ -5,12 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_access::identities::{self, Identities, Peers, Review};
+use brokerd_access::identities::{Identities, Review};
 use brokerd_base::datadir::Entry;
 use brokerd_base::registry::Boxed;
 use brokerd_base::rulebook::Rulebook;
-use brokerd_cluster::{Cluster, Member, MemberState};
-use bytes::Bytes;
 use rules::Definition;
 use tokio_util::sync::CancellationToken;
 

@@ -16,7 +16,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use tokio::time::Instant;
 
 use super::StoredConfig;
-use super::peers::{AskError, Request};
+use super::peers::Request;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);

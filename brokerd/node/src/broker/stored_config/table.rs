@@ -2,13 +2,11 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::sync::Weak;
 
-use brokerd_access::identities::{Identities, Peers, Review, settings};
+use brokerd_access::identities::{Identities, Review};
 use brokerd_base::registry::Boxed;
-use brokerd_cluster::{Cluster, Member, MemberState};
-use bytes::Bytes;
+use brokerd_cluster::Cluster;
 use tokio_util::sync::CancellationToken;
 
 use crate::broker::tables::Table;
