@@ -114,11 +114,8 @@ impl Api {
         node: Option<String>,
         question: query_request::Question,
     ) -> Result<Option<query_reply::Answer>, Failure> {
-        let request = QueryRequest {
-            node: node.or_else(|| self.node.clone()).unwrap_or_default(),
-            question: Some(question),
-            ..QueryRequest::default()
-        };
+        let request =
+            QueryRequest { node: node.or_else(|| self.node.clone()).unwrap_or_default(), question: Some(question) };
         let request = self.with_token(request);
         match with_timeout(&self.endpoint, self.timeout, self.queries.ask(request)).await? {
             Err(status) if status.code() == tonic::Code::Unimplemented => Ok(None),

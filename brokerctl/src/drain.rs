@@ -29,7 +29,7 @@ pub(crate) fn parse_rate(text: &str) -> Result<u32, String> {
 pub(crate) struct NodeReports {
     pub(crate) local: String,
     pub(crate) nodes: Vec<(String, Sight)>,
-    unresponsive: Vec<Silent>,
+    pub(crate) unresponsive: Vec<Silent>,
 }
 
 impl NodeReports {

@@ -3,7 +3,6 @@
 use std::io::Read;
 use std::path::Path;
 
-
 use crate::failure::Failure;
 
 /// Maximum size of a file with rules, in bytes.
@@ -24,4 +23,3 @@ pub(crate) fn read(path: &Path) -> Result<Vec<String>, Failure> {
     let text = files::decode(bytes).map_err(|why| wrong(&why))?;
     Ok(files::lines(&text).map(|(_, line)| line.to_owned()).collect())
 }
-

@@ -2,9 +2,6 @@
 
 use std::borrow::Cow;
 
-
-
-
 /// Wraps the text into lines of this width. A longer word gets its own line.
 pub(crate) fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
@@ -27,7 +24,6 @@ pub(crate) fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
-
 /// Escapes characters that could control a terminal, without changing the document's meaning. Invisible characters
 /// except line ends occur only within strings. There, all control characters of ASCII except DEL are escaped already.
 pub(crate) fn escaped(document: &str) -> Cow<'_, str> {
@@ -42,7 +38,6 @@ pub(crate) fn escaped(document: &str) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
 
     #[test]
     fn lines_break_between_words() {

@@ -8,8 +8,9 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use brokerd::embed::store::{
-    Backend, BackendStats, Body, Caps, Claim, Claimed, Delayed, Expired, Message, MessageId, Op, Outcome, PacketId, Page, Qos,
-    Retained, SessionHead, SessionRecord, Settings, Sid, Store, StoreError, Stored, Survives, UnixMillis, Waiting, async_trait,
+    Backend, BackendStats, Body, Caps, Claim, Claimed, Delayed, Expired, Message, MessageId, Op, Outcome, PacketId,
+    Page, Qos, Retained, SessionHead, SessionRecord, Settings, Sid, Store, StoreError, Stored, Survives, UnixMillis,
+    Waiting, async_trait,
 };
 use brokerd::embed::{Builder, Config};
 
@@ -149,8 +150,14 @@ impl State {
 }
 
 /// Up to `limit` values after a key.
-fn page<K: Ord + Clone, V, T>(map: &BTreeMap<K, V>, after: Option<K>, limit: usize, item: impl Fn(&K, &V) -> T) -> Page<T, K> {
-    let found: Vec<_> = map.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).take(limit).collect();
+fn page<K: Ord + Clone, V, T>(
+    map: &BTreeMap<K, V>,
+    after: Option<K>,
+    limit: usize,
+    item: impl Fn(&K, &V) -> T,
+) -> Page<T, K> {
+    let found: Vec<_> =
+        map.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)).take(limit).collect();
     let next = found.last().filter(|_| found.len() == limit).map(|(key, _)| K::clone(key));
     Page { items: found.into_iter().map(|(key, value)| item(key, value)).collect(), next }
 }
@@ -196,14 +203,19 @@ impl Backend for Maps {
         let (state, mut bytes) = (self.state(), 0);
         let queue = state.sessions.get(&sid).map(|it| it.queue.range((Bound::Excluded(after), Bound::Unbounded)));
         let fits = |stored: &&Stored| {
- let has_room = bytes < max_bytes;
- bytes += size_of_stored(stored) as usize;
- has_room
-};
+            let has_room = bytes < max_bytes;
+            bytes += size_of_stored(stored) as usize;
+            has_room
+        };
         Ok(queue.into_iter().flatten().map(|(_, stored)| stored).take(max_n).take_while(fits).cloned().collect())
     }
 
-    async fn scan_sessions(&self, after: Option<Sid>, limit: usize, with_queues: bool) -> Result<Page<SessionHead, Sid>, StoreError> {
+    async fn scan_sessions(
+        &self,
+        after: Option<Sid>,
+        limit: usize,
+        with_queues: bool,
+    ) -> Result<Page<SessionHead, Sid>, StoreError> {
         Ok(page(&self.state().sessions, after, limit, |sid, session| session.head(*sid, with_queues)))
     }
 
@@ -211,7 +223,11 @@ impl Backend for Maps {
         Ok(page(&self.state().retained, after.map(Into::into), limit, |_, retained| retained.clone()))
     }
 
-    async fn scan_delayed(&self, after: Option<MessageId>, limit: usize) -> Result<Page<Delayed, MessageId>, StoreError> {
+    async fn scan_delayed(
+        &self,
+        after: Option<MessageId>,
+        limit: usize,
+    ) -> Result<Page<Delayed, MessageId>, StoreError> {
         Ok(page(&self.state().delayed, after, limit, |_, delayed| delayed.clone()))
     }
 
@@ -223,7 +239,8 @@ impl Backend for Maps {
             if is_due(record.as_ref().and_then(SessionRecord::ends_at)) {
                 expired.sessions.push((*sid, client_id.clone()));
             } else {
-                let gone = queue.extract_if(.., |seq, stored| is_due(stored.entry.expires_at) && !sent.contains_key(seq));
+                let gone =
+                    queue.extract_if(.., |seq, stored| is_due(stored.entry.expires_at) && !sent.contains_key(seq));
                 expired.messages.extend(gone.map(|(seq, _)| (*sid, seq)));
             }
         }

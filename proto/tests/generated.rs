@@ -16,7 +16,8 @@ fn sources(directory: &Path) -> BTreeMap<String, String> {
 /// Uses `protox`, which is written in Rust, so that `protoc` need not be installed.
 fn generate(into: &Path) {
     let definitions = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let compile = |names: &[&str]| protox::compile(names.iter().map(|name| definitions.join(name)), [&definitions]).unwrap();
+    let compile =
+        |names: &[&str]| protox::compile(names.iter().map(|name| definitions.join(name)), [&definitions]).unwrap();
     // This also writes the files of its imports, without their types. The next step replaces them.
     tonic_prost_build::configure()
         .bytes(".brokerd.peer")

@@ -32,10 +32,11 @@ fn frame(number: u64) -> Frame {
         qos: 1,
         topic: bytes::Bytes::from_static(b"site/1/building/2/device/3/telemetry"),
         payload: payload.clone(),
+        metadata: Some(bytes::Bytes::new()),
         ..Message::default()
     };
     let messages = (0..BATCH_SIZE as u64).map(message).collect();
-    Frame { hlc: number, body: Some(Body::Forward(Forward { number, ack: true, messages, may_wait: false })) }
+    Frame { hlc: number, body: Some(Body::Forward(Forward { number, ack: true, messages, ..Forward::default() })) }
 }
 
 fn message_count(frame: &Frame) -> u64 {

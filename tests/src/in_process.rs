@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
 
-use brokerd_config::{self as config, Machine, Sources};
+use brokerd_config::{Machine, Sources};
 use brokerd_node::broker::{Broker, Origin, StartOptions};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

@@ -1,9 +1,9 @@
 //! The client's side of SCRAM-SHA-256 (RFC 5802, 7677), independent of the broker's code.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD as BASE64;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::{hmac, pbkdf2};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD as BASE64;
 
 #[must_use]
 pub fn client_first(name: &str) -> String {

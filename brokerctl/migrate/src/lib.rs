@@ -33,7 +33,6 @@ use clap::Subcommand;
 pub use self::emqx::archive;
 pub use self::outcome::Outcome;
 
-
 /// Convert another broker's configuration to a brokerd configuration
 #[derive(Debug, Subcommand)]
 #[command(after_help = "Examples:

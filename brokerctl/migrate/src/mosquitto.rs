@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use super::outcome::{Outcome, MigrationResult};
 use super::acl::Acl;
 use super::directory::Directory;
 use super::lines::{self, read_text};
+use super::outcome::{MigrationResult, Outcome};
 use super::passwords::{self, Passwords};
 use super::paths::{Mappings, Paths, shell_word};
 use super::plan::MigrationPlan;

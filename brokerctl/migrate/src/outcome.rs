@@ -1,7 +1,7 @@
 //! Writes the files, and prints the lines that were not carried over.
 
-use std::io::Write;
 use std::io;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;

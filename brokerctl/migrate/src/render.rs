@@ -164,9 +164,7 @@ impl ConfigWriter<'_> {
     fn dummy_listener(&self) -> Result<String, Error> {
         let socket = self.dir.join("closed.sock");
         if socket.as_os_str().len() > MAX_SOCKET_PATH {
-            return Err(Error::Usage(
-                "the path of the directory is too long: choose one with at most 95 bytes".into(),
-            ));
+            return Err(Error::Usage("the path of the directory is too long: choose one with at most 95 bytes".into()));
         }
         let why = "# No listener is open. This socket only replaces brokerd's default listener. Delete it later.";
         Ok(format!("\n{why}\n[listeners.unix.closed]\nsocket = {}\nmode = \"0000\"\n", toml_path(&socket)?))

@@ -19,8 +19,8 @@ use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::json;
 use crate::session::CommandContext;
 use crate::text::non_empty;
-use files::words::printable;
 use crate::time::{millis, since_epoch};
+use files::words::printable;
 
 /// Manage administrators and their tokens or passwords
 ///

@@ -17,9 +17,9 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use files::words::{pluralize, printable};
 use crate::text::wrapped;
 use crate::time::millis;
+use files::words::{pluralize, printable};
 
 const MAX_CLOCK_SKEW_MS: u64 = 1_000;
 

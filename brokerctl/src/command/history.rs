@@ -16,8 +16,8 @@ use crate::args::topic_filter;
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::session::CommandContext;
-use files::words::pluralize;
 use crate::time::{millis, rfc3339, since_epoch};
+use files::words::pluralize;
 
 const TERMINAL_ROWS: u64 = 100;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

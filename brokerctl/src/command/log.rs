@@ -12,8 +12,8 @@ use crate::args::{Format, duration};
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use files::words::printable;
 use crate::time::{millis, rfc3339};
+use files::words::printable;
 
 /// Show or set the log level of nodes
 #[derive(Debug, Subcommand)]

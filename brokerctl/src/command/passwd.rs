@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use files::words::printable;
 use file::Change;
+use files::words::printable;
 use input::MAX_LENGTH;
 
 /// Add, change or delete a user in a password file

@@ -140,12 +140,8 @@ impl RebalancePlan {
             (drain::server_references(&sights.target_nodes(from, &to)?), own().map(|one| one.clients).sum());
         let mut part = QueryRebalance { rate, references: references.clone(), clients, ..QueryRebalance::default() };
         for transfer in self.transfers.iter().filter(|one| one.from == from) {
-            let one = QueryMove {
-                to: transfer.to.clone(),
-                sessions: transfer.sessions,
-                bridges: transfer.bridges.clone(),
-                ..QueryMove::default()
-            };
+            let one =
+                QueryMove { to: transfer.to.clone(), sessions: transfer.sessions, bridges: transfer.bridges.clone() };
             part.moves.push(one);
         }
         let has_only_clients = part.moves.is_empty();

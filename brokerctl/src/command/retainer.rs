@@ -14,9 +14,9 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::lists::{self, ListOptions, ListQuery};
 use crate::output::{json, print_key_values};
-use crate::{payload, sparkplug_views};
 use crate::session::CommandContext;
 use crate::table::{self, Layout};
+use crate::{payload, sparkplug_views};
 use files::words::{pluralize, printable};
 
 /// List, show and remove retained messages

@@ -1,4 +1,4 @@
-//! Benchmarks the filter index and the retained store: `cargo bench -p brokerd --bench index`. Each row runs in its own
+//! Benchmarks the filter index and the retained store: `cargo bench -p brokerd-base --bench index`. Each row runs in its own
 //! process, so that heap left over from one row does not affect the next.
 
 use std::hint::black_box;

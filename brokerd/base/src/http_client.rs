@@ -150,4 +150,3 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
 pub fn trust(ca_file: &Path, own: Option<&(PathBuf, PathBuf)>) -> Result<Arc<ClientConfig>, String> {
     tls::client(ca_file, own.map(|(certificate, key)| (&**certificate, &**key))).map(Arc::new)
 }
-

@@ -10,10 +10,9 @@ pub fn escape_for_log(text: &str) -> String {
 mod tests {
     use super::*;
 
-#[test]
-fn logged_text_is_escaped_and_truncated() {
-    assert_eq!(escape_for_log("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
-    assert_eq!(escape_for_log(&"x".repeat(5_000)).len(), 200);
-}
-
+    #[test]
+    fn logged_text_is_escaped_and_truncated() {
+        assert_eq!(escape_for_log("a\u{1b}[31m\n"), "a\\u{1b}[31m\\n");
+        assert_eq!(escape_for_log(&"x".repeat(5_000)).len(), 200);
+    }
 }

@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 mod machine;
 
-pub use machine::{disputed_offset, record_peer_time, set_back_by};
+pub use machine::disputed_offset;
+pub(crate) use machine::{record_peer_time, set_back_by};
 
 /// In milliseconds. A wall clock that is behind by less is not wrong.
 const TOLERANCE_MS: u64 = 1000;

@@ -192,7 +192,8 @@ fn decode(packet_id: PacketId, stored: &Message) -> DeadLetter {
         _ => None,
     };
     let own = facts.map_or(0, |facts| 5 + PROPERTY_NAME.len() + facts.len());
-    let mut message = Message::from_parts(stored.topic(), stored.metadata(), &stored.properties()[own..], stored.payload());
+    let mut message =
+        Message::from_parts(stored.topic(), stored.metadata(), &stored.properties()[own..], stored.payload());
     let mut words = facts.unwrap_or_default().splitn(7, ' ');
     let id = words.next().and_then(|id| u128::from_str_radix(id, 16).ok());
     let id = id.unwrap_or_else(|| {

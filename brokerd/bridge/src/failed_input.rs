@@ -3,8 +3,8 @@
 //! It passes the bridge's queue, so that its publisher's acknowledgement covers it. There its topic is `$rule/BRIDGE`,
 //! which the queue subscribes to, but no topic line can send. See `docs/contributing/store-format.md`.
 
-use mqtt::{Metadata, Publisher, Message, Qos};
 use mqtt::codec::{self, Property, put_user_property};
+use mqtt::{Message, Metadata, Publisher, Qos};
 
 const TOPIC_PREFIX: &str = "$rule/";
 const RULE: &str = "brokerd-rule";

@@ -151,17 +151,17 @@ pub fn claims(bytes: &[u8]) {
     if let Ok(reply) = Reply::decode(bytes) {
         assert_eq!(Reply::decode(reply.encode_to_vec().as_slice()), Ok(reply));
     }
-        let clock = Clock::new(0, SKEW);
-        let Ok(request) = Request::decode(bytes) else { return };
-let read = wire::check_request(request, &clock);
-        assert!(clock.high_water() <= Clock::new(0, SKEW).now() + 61_000_000, "a clock far ahead was believed");
-        let Ok(what) = read else { return };
-        assert!(Request::decode(bytes).is_ok_and(|request| request.what.as_ref() == Some(&what)));
-        if let request::What::Entrust(entrusted) = what {
-            for will in entrusted.wills.into_iter().filter_map(|will| wire::decode_will(will).ok()) {
-                assert!(mqtt::topic::valid_name(will.will.message.topic()), "{will:?}");
-            }
+    let clock = Clock::new(0, SKEW);
+    let Ok(request) = Request::decode(bytes) else { return };
+    let read = wire::check_request(request, &clock);
+    assert!(clock.high_water() <= Clock::new(0, SKEW).now() + 61_000_000, "a clock far ahead was believed");
+    let Ok(what) = read else { return };
+    assert!(Request::decode(bytes).is_ok_and(|request| request.what.as_ref() == Some(&what)));
+    if let request::What::Entrust(entrusted) = what {
+        for will in entrusted.wills.into_iter().filter_map(|will| wire::decode_will(will).ok()) {
+            assert!(mqtt::topic::valid_name(will.will.message.topic()), "{will:?}");
         }
+    }
 }
 
 /// Reads the bytes as a datagram from anyone, and as a node's own description from an opened datagram.

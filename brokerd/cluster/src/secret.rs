@@ -45,7 +45,7 @@ impl Keys {
 
     /// The key that proves on a peer link that this node has the secret.
     #[must_use]
-    pub const fn peer_proof(&self) -> &hmac::Key {
+    pub(crate) const fn peer_proof(&self) -> &hmac::Key {
         &self.peer_proof
     }
 

@@ -23,7 +23,9 @@ mod tests {
     #[test]
     fn peer_must_speak_this_protocol() {
         let release = env!("CARGO_PKG_VERSION");
-        assert!([(1, 3), (3, 3), (3, 4)].into_iter().all(|(oldest, newest)| check_peer(release, oldest, newest).is_ok()));
+        assert!(
+            [(1, 3), (3, 3), (3, 4)].into_iter().all(|(oldest, newest)| check_peer(release, oldest, newest).is_ok())
+        );
         assert!(check_peer(release, 1, 2).is_err_and(|why| why.contains("cluster.protocol = 3")));
         assert!(check_peer(release, 4, 5).is_err_and(|why| why.contains("upgrade this node")));
     }

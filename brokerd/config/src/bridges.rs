@@ -30,7 +30,7 @@ const MAX_TOPICS: usize = 256;
 const TEMPLATE_HINT: &str = "a text with placeholders such as ${payload.celsius}";
 const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "GET", "DELETE"];
 /// The bridge whose queue has the events for rules. No section can have this name.
-pub const EVENT_BRIDGE: &str = "$events";
+pub(crate) const EVENT_BRIDGE: &str = "$events";
 /// Replaces `$presence/` while `mqtt.presence` is off, so that only rules get the events.
 pub const HIDDEN_EVENTS: &str = "$rule/$events/";
 

@@ -86,9 +86,6 @@ pub struct AuthLogin {
     pub password_hash: PasswordHash,
 }
 
-/// `[auth.http]`
-pub type AuthHttp = AuthLogin;
-
 /// How a database stores passwords.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordHash {

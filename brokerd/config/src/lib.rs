@@ -56,7 +56,7 @@ pub use authenticators::Authenticator;
 pub use authz::{Authorizer, Authz, NoMatch};
 pub use backends::{AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind, Role as BackendRole};
 pub use bridge_address::{Address as BridgeAddress, Sasl, Target};
-pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, EVENT_BRIDGE, HIDDEN_EVENTS, header as bridge_header, read_headers};
+pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, HIDDEN_EVENTS, header as bridge_header, read_headers};
 pub use client_attributes::{
     AttributeSource, ClientAttribute, MAX_CLIENT_ATTRIBUTES, attribute_name, is_attribute_name,
 };
@@ -64,7 +64,7 @@ pub use client_queues::ClientQueue;
 pub use common_name::CommonNameUse;
 pub use discovery::{Discovery, Dns, DnsRecord, Etcd, Kubernetes};
 pub use effect::Effect;
-pub use external_auth::{AuthHttp, AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
+pub use external_auth::{AuthLogin, HashDigest, Jwt, Keys, OnDown, PasswordHash, Url};
 pub use history::History;
 pub use http::Http;
 pub use http_proxies::HttpProxies;
@@ -84,9 +84,9 @@ pub use running::{Change, Plan, Running};
 pub use server_tls::OwnTls;
 pub use settings::{Setting, settings};
 pub use sources::{FileText, Machine, NodeDefaults, Sources};
-pub use tenants::{MAX_LIMIT_SECTIONS, 
-    DEFAULT_MOUNTPOINT, ListenerScope, SEPARATE_CLIENT_IDS, TenantLimits, TenantRoots, TenantSource, Tenants,
-    is_tenant_name,
+pub use tenants::{
+    DEFAULT_MOUNTPOINT, ListenerScope, MAX_LIMIT_SECTIONS, SEPARATE_CLIENT_IDS, TenantLimits, TenantRoots,
+    TenantSource, Tenants, is_tenant_name,
 };
 pub use types::{
     Admin, Auth, AutoSubscribe, Backend, Cluster, Commit, Config, DefaultPriority, DenyAction, Disk, Endpoint,

@@ -56,7 +56,6 @@ impl Reader {
         self.entries.contains_key(key)
     }
 
-
     pub(super) fn is_known(&self, key: &str) -> bool {
         self.known.contains_key(key)
     }

@@ -16,6 +16,7 @@ mod watch;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use aws_lc_rs::digest::SHA256;
 use bridge::{Marks, Settings};
 use brokerd_base::BackgroundThread;
 use brokerd_base::alarms::Board;
@@ -27,7 +28,6 @@ use brokerd_engine::listener::Listener;
 use brokerd_engine::worker::Workers;
 use parking_lot::Mutex;
 use queue::Limits;
-use aws_lc_rs::digest::SHA256;
 use runner::{Command, Runner};
 use status::Status;
 pub use status::{Phase, STARTING, State};

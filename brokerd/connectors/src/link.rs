@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use mqtt::{bridge_header, Receipt, Metadata, Message, PacketId, ReasonCode, Time, Version};
 use bridge::{Failure, Kind};
 use brokerd_base::escape_for_log;
 use bytes::{Buf, BytesMut};
 use mqtt::codec::client::{self, ConnectOut, Connected, DISCONNECT, PINGREQ, ServerPacket};
 use mqtt::codec::{self, Framed, Limits, MAX_PACKET_LEN, Recipient};
 use mqtt::packet::{AckKind, Publish};
+use mqtt::{Message, Metadata, PacketId, ReasonCode, Receipt, Time, Version, bridge_header};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ pub mod toml_limits;
 pub mod users;
 pub mod words;
 
-pub use quotes::is_well_quoted;
+pub(crate) use quotes::is_well_quoted;
 pub use read::{Others, owner_warning, read, read_from, read_text};
 pub use secrets::{is_unfilled, read_secret, read_secrets, secrets};
 pub use text::{decode, hidden, is_hidden, lines};

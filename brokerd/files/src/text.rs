@@ -39,9 +39,6 @@ pub fn hidden(text: &str) -> Option<String> {
     Some(format!("the invisible character U+{:04X}", u32::from(c)))
 }
 
-
-
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]

@@ -48,5 +48,4 @@ mod tests {
         assert_eq!(printable("\u{1b}[2Jx\ny"), "\\u{1b}[2Jx\\u{a}y");
         assert_eq!(printable("a\u{202e}b\u{9b}"), "a\\u{202e}b\\u{9b}");
     }
-
 }

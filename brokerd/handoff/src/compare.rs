@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use brokerd_base::registry::{Candidate, Epoch};
 use prost::Message;
 use proto::peer::Call;
-use brokerd_base::registry::{Candidate, Epoch};
 
 use super::client_filter::{self, ClientFilter};
 use super::node::Handoff;

@@ -74,8 +74,7 @@ impl Handoff {
             (Role::Member, Some(view)) => view,
             _ => return true,
         };
-        if state.raft_report().is_some_and(|report| report.has_other_voters(view))
-        {
+        if state.raft_report().is_some_and(|report| report.has_other_voters(view)) {
             return true;
         }
         let named = self.own_store(view).and_then(|store| store.replica.as_ref());
@@ -211,7 +210,6 @@ impl Handoff {
         }
         Some(member)
     }
-
 
     /// A node that starts from a snapshot can get its view from one line, and its Raft log from another. Its vote then never
     /// helps to choose a view.

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use proto::peer::Call;
 use bytes::Bytes;
+use proto::peer::Call;
 use store::{Label, Note, Op};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -136,9 +136,7 @@ impl Handoff {
         self.update(|state| {
             state.is_loaded = true;
             if state.saved.view.is_none() && state.role == Role::Joining {
-                tracing::warn!(
-                    "another node has no replicas: this node works without replicas too"
-                );
+                tracing::warn!("another node has no replicas: this node works without replicas too");
                 state.role = Role::Unreplicated;
             }
         });

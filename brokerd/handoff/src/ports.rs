@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::alarms::Board;
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{Boxed, Candidate, Replayed, Service};
@@ -14,6 +13,7 @@ use bytes::Bytes;
 use mqtt::MessageId;
 use mqtt::message::SharedMessage;
 use platform::watch;
+use proto::peer::Call;
 use store::{Delayed, Receipts, Replicas, SessionHead, Store};
 
 use super::timeouts::Timeouts;

@@ -8,8 +8,8 @@ use store::{ChunkAck, ReplicaStore, Replicas, RowChunk, StoreError};
 
 use super::node::{Handoff, HeldReplica, State};
 use super::proof::{Lineage, Unlisted};
-use proto::peer::ChunkRequest;
 use super::wire::ChunkResponse;
+use proto::peer::ChunkRequest;
 
 pub(super) fn directory_name(store: u64, replica: u64) -> String {
     format!("{store:016x}-{replica:016x}")

@@ -4,17 +4,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proto::peer::Call;
 use brokerd_base::registry::{Audience, Replayed, group_hash, is_sent_once};
 use mqtt::MessageId;
+use proto::peer::Call;
 use store::Groups;
 
 use super::in_doubt::InDoubt;
 use super::node::Handoff;
 use super::view::View;
 use super::wire;
-use proto::peer::replay::Message;
 use proto::peer::Replay;
+use proto::peer::replay::Message;
 
 /// The limits of a request. A larger message gets its own request.
 const PAGE_MESSAGES: usize = 1024;

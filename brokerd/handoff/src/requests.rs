@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use prost::Message;
-use proto::peer::Call;
 use brokerd_base::registry::Service;
 use bytes::Bytes;
+use prost::Message;
+use proto::peer::Call;
 use tokio::task::JoinSet;
 
 use super::node::{DivergedNode, Handoff, Role, State};
@@ -19,7 +19,9 @@ impl Handoff {
     /// Answers another node. `None` if the call is invalid, or if the sender has to try again.
     pub async fn answer(self: Arc<Self>, call: Call) -> Option<Bytes> {
         let answer = match call {
-            Call::ViewControl(json) => return Some(encode_json(&self.on_control(serde_json::from_slice(&json).ok()?).await)),
+            Call::ViewControl(json) => {
+                return Some(encode_json(&self.on_control(serde_json::from_slice(&json).ok()?).await));
+            }
             Call::Raft(json) => return self.on_raft(&json).await,
             Call::ReplicaChunk(chunk) => self.on_chunk(chunk).await.encode_to_vec(),
             Call::DuplicateCheck(check) => self.on_duplicate_check(check).await?.encode_to_vec(),
@@ -76,7 +78,8 @@ impl Handoff {
         ask: Command,
         enough: impl Fn(&[ControlResponse]) -> bool,
     ) -> Vec<ControlResponse> {
-        let control = ControlRequest { view: decision.cloned(), legacy: <_>::default(), is_serving: self.is_serving(), ask };
+        let control =
+            ControlRequest { view: decision.cloned(), legacy: <_>::default(), is_serving: self.is_serving(), ask };
         let (request, view) = (Call::ViewControl(encode_json(&control)), decision.map(|it| &it.view));
         let mut asked = JoinSet::new();
         for node in nodes {
@@ -108,8 +111,7 @@ impl Handoff {
 
     /// Like [`Self::has_view`], and with the same group.
     fn has_decision(&self, decision: Option<&ViewDecision>) -> bool {
-        self.has_view(decision.map(|it| &it.view))
-            && self.state.lock().saved.group() == decision.map(|it| &it.group)
+        self.has_view(decision.map(|it| &it.view)) && self.state.lock().saved.group() == decision.map(|it| &it.group)
     }
 
     async fn on_control(

@@ -130,9 +130,11 @@ mod tests {
     fn every_changed_byte_is_noticed() {
         let members = vec![Member { is_voter: true, ..Member::default() }];
         let mut saved = ViewFile::default();
-        saved.set_decision(ViewDecision::first(
-            View { members, stores: vec![StoreEntry::default()], ..View::default() },
-        ));
+        saved.set_decision(ViewDecision::first(View {
+            members,
+            stores: vec![StoreEntry::default()],
+            ..View::default()
+        }));
         let text = saved.encode();
         assert_eq!(ViewFile::decode(&text).and_then(|read| read.decision()), saved.decision());
         for place in 0..text.len() {

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use proto::peer::Call;
 use brokerd_base::registry::{Audience, Service};
+use proto::peer::Call;
 use store::{Groups, Note, Page, ReplicaStore, StoreError};
 use tokio::time::Instant;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::peer::Call;
-use store::legacy::Form;
 use store::RowChunk;
+use store::legacy::Form;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::node::{Handoff, Replication, Role, State};

@@ -7,8 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use proto::peer::Call;
-use store::legacy::Form;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Candidate, Epoch, Replayed, Service, outbox_id};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
@@ -19,6 +17,8 @@ use mqtt::session::Granted;
 use mqtt::{Message, Version};
 use parking_lot::Mutex;
 use platform::watch;
+use proto::peer::Call;
+use store::legacy::Form;
 use store::{
     Delayed, DiskReplicas, DiskSettings, Label, NewSessions, Note, Op, Receipts, ReplicaStore, Replicas, SessionHead,
     SessionRecord, Settings, Store, Unsettled,
@@ -243,8 +243,8 @@ impl FailingStore {
                 next_seq: 1,
                 first_serial: 1,
                 serials: 1,
-details: store::SessionDetails::default(),
-};
+                details: store::SessionDetails::default(),
+            };
             sessions.push(client_id, 1, Some(&record));
         }
         self.owner.insert_sessions(sessions).await.unwrap();

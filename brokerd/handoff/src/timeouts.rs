@@ -95,7 +95,6 @@ pub(super) const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A store that is down reopens every second. A failover closes all connections, so it waits for several attempts.
 pub(super) const STORE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-
 /// A new replica takes a while, so a missing replica raises an alarm only after this time.
 pub(super) const NO_REPLICA_ALARM_DELAY: Duration = Duration::from_secs(30);
 

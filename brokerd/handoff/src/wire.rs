@@ -9,7 +9,6 @@ use super::proof::{Acknowledged, Takeover};
 use super::raft::{LogReport, ViewDecision};
 use super::view::{Departure, Replica};
 
-
 /// Every request carries the view of its sender, so a node that lags catches up first.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ControlRequest {
@@ -73,7 +72,6 @@ pub(super) struct ControlResponse {
     pub(super) is_serving: bool,
     pub(super) status: Option<Status>,
 }
-
 
 /// The progress of a member's stop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,7 +139,6 @@ pub(super) struct MergedCluster {
     pub(super) stores: Vec<u64>,
 }
 
-
 /// If nothing is set, the sender has to try again.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ChunkResponse {
@@ -152,11 +149,6 @@ pub(super) struct ChunkResponse {
     #[prost(bool, tag = "3")]
     pub(super) has_failed: bool,
 }
-
-
-
-
-
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ReplayResponse {
@@ -173,6 +165,3 @@ pub(super) struct ReplayResponse {
 pub(super) fn encode_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).unwrap_or_default().into() // only maps with non-string keys can fail
 }
-
-
-

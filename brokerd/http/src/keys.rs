@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use brokerd_admin::grpc::Role;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
+use brokerd_admin::grpc::Role;
 
 /// Limit for the file in bytes, enough for about ten thousand keys.
 const MAX_FILE_SIZE: u64 = 1 << 20;

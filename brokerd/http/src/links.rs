@@ -1,11 +1,11 @@
 //! Short-lived links for a single login. `brokerctl dashboard` prints them for users who may administer the node
 //! anyway.
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
-use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 const TTL_MS: u64 = 60_000;
 /// Limit for unused links. The oldest one is removed.

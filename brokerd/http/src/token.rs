@@ -3,12 +3,12 @@
 
 use std::collections::HashMap;
 
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use brokerd_admin::grpc::Role;
 use parking_lot::Mutex;
-use aws_lc_rs::hmac;
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 pub(super) const TTL_MS: u64 = 3_600_000;
 /// Tolerance for clock differences between nodes, in milliseconds.

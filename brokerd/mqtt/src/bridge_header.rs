@@ -67,10 +67,14 @@ mod tests {
     #[test]
     fn publisher_cannot_forge_the_header() {
         let mut forged = Vec::new();
-        [(CLIENT_ID, "boss"), (RECEIPT, "1 1 1")].into_iter().for_each(|(name, value)| put_user_property(&mut forged, name, value));
+        [(CLIENT_ID, "boss"), (RECEIPT, "1 1 1")]
+            .into_iter()
+            .for_each(|(name, value)| put_user_property(&mut forged, name, value));
         let receipt = Receipt { id: u128::MAX / 3, at: 4_102_444_800_000, qos: Qos::ExactlyOnce };
         let named = Metadata::of(Some(Publisher { client_id: "pump", username: Some("") }), "acme");
-        for (metadata, tags) in [(Metadata::default(), crate::Tags::default()), (named, crate::Tags::Receipt(receipt.into()))] {
+        for (metadata, tags) in
+            [(Metadata::default(), crate::Tags::default()), (named, crate::Tags::Receipt(receipt.into()))]
+        {
             let message = Message::from_parts("t", metadata, &forged, b"x").into();
             let delivery = Delivery { message, qos: Qos::AtLeastOnce, retain: false, tags, shared: None };
             assert_eq!(split(&prepend(&delivery)), (metadata, delivery.tags.receipt(), &forged[..]));

@@ -22,7 +22,7 @@ mod text;
 mod types;
 
 pub use message::{Message, MessageId};
-pub use reason::ReasonCode;
 pub use metadata::{Metadata, Publisher};
+pub use reason::ReasonCode;
 pub use receipt::{Receipt, Tags};
 pub use types::{PacketId, Qos, RetainHandling, Time, Version};

@@ -121,7 +121,11 @@ impl Message {
     #[inline]
     #[must_use]
     pub fn metadata(&self) -> Metadata<'_> {
-        if self.has_metadata() { Metadata::decode(self.encoded_metadata()).unwrap_or_default() } else { Metadata::default() }
+        if self.has_metadata() {
+            Metadata::decode(self.encoded_metadata()).unwrap_or_default()
+        } else {
+            Metadata::default()
+        }
     }
 
     /// The input of [`Metadata::decode`]. Empty without metadata.
@@ -157,7 +161,6 @@ impl Message {
         let split = self.middle().split_first_chunk();
         split.and_then(|(length, rest)| rest.split_at_checked(u32::from_ne_bytes(*length) as usize)).unwrap_or_default()
     }
-
 
     /// The properties of a message that every client may get as it is, and that has no metadata.
     #[inline(always)]
@@ -222,7 +225,6 @@ impl Message {
     }
 }
 
-
 /// A message that its receivers share.
 pub type SharedMessage = Arc<Message>;
 
@@ -246,12 +248,6 @@ impl Message {
     #[inline]
     pub const fn mark_unrepeatable(&mut self) {
         self.properties_len |= UNREPEATABLE;
-    }
-
-    /// A copy that differs only in its encoded properties.
-    #[must_use]
-    pub fn with_properties(&self, properties: &[u8]) -> Self {
-        self.with(self.metadata(), properties)
     }
 
     /// A copy that differs only in its metadata.

@@ -104,7 +104,8 @@ mod tests {
         login: Some(&[0xff]),
         client_scope: Some("{}"),
     };
-    const ENCODED: &[u8] = b"\x01\0\x02gw\x02\0\0\x03\0\x04acme\x04\0\0\x05\0\x08\0\0\0\0\0\0\0\x07\x06\0\x01\xff\x07\0\x02{}";
+    const ENCODED: &[u8] =
+        b"\x01\0\x02gw\x02\0\0\x03\0\x04acme\x04\0\0\x05\0\x08\0\0\0\0\0\0\0\x07\x06\0\x01\xff\x07\0\x02{}";
 
     #[test]
     fn encoding_does_not_change() {
@@ -123,7 +124,6 @@ mod tests {
         let message = plain.with_metadata(FULL);
         assert_eq!((message.topic(), message.properties(), message.payload()), ("t", &[1, 1][..], &b"x"[..]));
         assert_eq!((message.metadata(), message.tenant(), message.publisher()), (FULL, "acme", FULL.publisher));
-        assert_eq!(message.with_properties(&[]).metadata(), FULL);
         assert_eq!(message.with_metadata(Metadata::default()), plain);
         assert!(!plain.has_metadata() && !message.has_control_character());
     }

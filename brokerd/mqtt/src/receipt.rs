@@ -81,8 +81,6 @@ impl Receipt {
         delivery.tags = Tags::Receipt(Box::new(Self::new(delivery.message.id, delivery.message.qos, now)));
         delivery.qos = Qos::AtLeastOnce;
     }
-
-
 }
 
 /// Converts a message id to a UUID of version 8 (RFC 9562), which databases store in 16 bytes. Delayed messages and
@@ -108,7 +106,6 @@ const fn uuid_of_event(id: MessageId) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
 
     #[test]
     fn different_messages_have_different_uuids() {

@@ -62,7 +62,7 @@ pub fn parse_share(filter: &str) -> Option<(&str, &str)> {
 
 /// Whether `filter` begins with `$queue/`, even if it is malformed.
 #[must_use]
-pub fn is_queue(filter: &str) -> bool {
+pub(crate) fn is_queue(filter: &str) -> bool {
     filter.starts_with(QUEUE)
 }
 

@@ -63,13 +63,7 @@ fn restore_flag() -> Arg {
 }
 
 impl Cli {
-    /// Parses the command line, or ends the process.
-    #[must_use]
-    pub fn from_command_line() -> Self {
-        Self::with_archive().0
-    }
-
-    /// Like [`Self::from_command_line`], with the value of `--restore`.
+    /// Parses the command line, or ends the process. Also returns the value of `--restore`.
     pub(crate) fn with_archive() -> (Self, Option<PathBuf>) {
         let matches = Self::command().try_get_matches();
         let parsed =
@@ -77,13 +71,15 @@ impl Cli {
         parsed.unwrap_or_else(|error| drop_bad_suggestion(error).exit())
     }
 
-
-
     /// Reads the sources again, for a reload.
     ///
     /// # Errors
     /// The file is unreadable, or it is a pipe. A pipe is empty by now, which would reset every key to its default.
-    pub fn sources_again(&self, environment: Vec<(OsString, OsString)>, machine: Machine) -> Result<Sources, Problem> {
+    pub(crate) fn sources_again(
+        &self,
+        environment: Vec<(OsString, OsString)>,
+        machine: Machine,
+    ) -> Result<Sources, Problem> {
         if let Some(path) = self.config.as_ref().filter(|path| path.metadata().is_ok_and(|it| !it.is_file())) {
             let why = "is not a regular file, so it cannot be read again: restart the node".into();
             let (value, source) = (Some(path.display().to_string()), Source::Flag("--config"));
@@ -97,7 +93,6 @@ impl Cli {
         let (set, node_name, seeds) = (self.set.clone(), self.node_name.clone(), self.seeds.clone());
         Ok(Sources { file, environment, set, node_name, seeds, machine, node_defaults: None })
     }
-
 
     /// Returns the configuration, or an exit code if the process must end. Writes errors to `err`, and the result of
     /// `--check-config` to `out`.
@@ -176,12 +171,16 @@ mod tests {
 
     use super::*;
 
-    fn run(arguments: &[&str]) -> (ControlFlow<u8, Config>, String, String) {
+    fn run(arguments: &[&str]) -> (ControlFlow<u8, brokerd_config::Config>, String, String) {
         let cli = Cli::try_parse_from([&["brokerd"], arguments].concat()).expect("the flags parse");
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let machine = Machine { host_name: "pump-7".into(), root: true };
         let flow = cli.start(Vec::new(), machine, &mut out, &mut err);
-        (flow, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
+        (
+            flow.map_continue(|running| running.config().clone()),
+            String::from_utf8(out).unwrap(),
+            String::from_utf8(err).unwrap(),
+        )
     }
 
     #[test]

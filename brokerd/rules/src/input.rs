@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::net::IpAddr;
 
 use mqtt::codec::{Property, properties};
-use mqtt::{Publisher, Message, Qos};
+use mqtt::{Message, Publisher, Qos};
 
 use crate::budget::Budget;
 use crate::details::Details;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use mqtt::{Metadata, Message, Qos};
 use mqtt::codec::put_user_property;
+use mqtt::{Message, Metadata, Qos};
 
 use crate::action::{Action, Republished, check_topic, unknown_bridge};
 use crate::budget::{Budget, Limits, STEPS_PER_FAILURE, STEPS_PER_OUTPUT};

@@ -36,7 +36,7 @@ impl Decoded {
 
     /// Like [`Self::new`] without a birth, for the first bytes of a payload of `size` bytes.
     #[must_use]
-    pub fn of_start(topic: &str, start: &[u8], size: u64) -> Option<Self> {
+    pub(crate) fn of_start(topic: &str, start: &[u8], size: u64) -> Option<Self> {
         Topic::parse(topic)?;
         let is_cut = size > start.len() as u64;
         // In proportion to the payload, because a caller may keep thousands of views.

@@ -33,9 +33,10 @@ pub mod login {
 /// `examples/own_store.rs` is a whole backend.
 pub mod store {
     pub use ::store::{
-        Backend, BackendStats, Body, Caps, Claim, Claimed, DecodeError, Delayed, Entry, Expired, NewSessions, Op, Outcome, Page,
-        Retained, SessionHead, SessionRecord, Settings, Sid, Stamp, Store, StoreError, Stored, Survives, UnixMillis, Waiting,
-        decode_entry, decode_message, decode_session, encode_entry, encode_message, encode_session, memory,
+        Backend, BackendStats, Body, Caps, Claim, Claimed, DecodeError, Delayed, Entry, Expired, NewSessions, Op,
+        Outcome, Page, Retained, SessionHead, SessionRecord, Settings, Sid, Stamp, Store, StoreError, Stored, Survives,
+        UnixMillis, Waiting, decode_entry, decode_message, decode_session, encode_entry, encode_message,
+        encode_session, memory,
     };
     pub use async_trait::async_trait;
     pub use mqtt::{Message, MessageId, PacketId, Qos};

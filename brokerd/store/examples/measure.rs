@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use mqtt::{Tags, Message, MessageId, Qos, Version};
+use mqtt::{Message, MessageId, Qos, Tags, Version};
 use store::contract::servers::{Kind, Server};
 use store::{
     Backend, Batch, Body, Claim, Commit, DiskSettings, Entry, Op, ServerSettings, SessionRecord, Settings, Sid, Store,
@@ -114,14 +114,8 @@ fn message(sequence: u64) -> Arc<Message> {
 }
 
 fn enqueue(sid: Sid, seq: u64, body: Body) -> Op {
-    let entry = Entry {
-        qos: Qos::AtLeastOnce,
-        retain: false,
-        tags: Tags::default(),
-        shared: None,
-        expires_at: None,
-        body,
-    };
+    let entry =
+        Entry { qos: Qos::AtLeastOnce, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     Op::Enqueue { sid, epoch: 1, seq, entry }
 }
 
@@ -211,8 +205,8 @@ fn record(n: usize) -> SessionRecord {
         next_seq: 1,
         first_serial: 0,
         serials: 0,
-details: store::SessionDetails::default(),
-}
+        details: store::SessionDetails::default(),
+    }
 }
 
 async fn recover(store: &Store, begin: Instant) {

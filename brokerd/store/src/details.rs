@@ -70,6 +70,9 @@ impl SessionDetails {
     pub(crate) fn heap_size(&self) -> usize {
         let cursors = self.retained_cursors.iter().map(|it| size_of_val(it) + it.after.as_ref().map_or(0, String::len));
         let ids = self.unsent_jobs.len() + self.archived_ids.len() + self.digests.len();
-        cursors.sum::<usize>() + 96 * (self.former_groups.len() + self.suspended.len()) + 8 * ids + size_of_val(&*self.gap_marks)
+        cursors.sum::<usize>()
+            + 96 * (self.former_groups.len() + self.suspended.len())
+            + 8 * ids
+            + size_of_val(&*self.gap_marks)
     }
 }

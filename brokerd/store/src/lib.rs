@@ -47,17 +47,17 @@ pub use self::redis::{RedisSettings, redis};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
+pub use details::{Membership, RetainedCursor, SessionDetails, SessionTimes};
+pub use drops::{DropCause, Drops};
 pub use embedded::replica::{
     ChunkAck, DiskReplicas, MovedMessages, Next, Outgoing, Progress, ReplicaStore, Replicas, RowChunk,
 };
 pub use embedded::{DiskSettings, disk};
 pub use embedded::{copied_memory, memory, shared_memory};
-pub use details::{Membership, RetainedCursor, SessionDetails, SessionTimes};
-pub use drops::{DropCause, Drops};
 pub use error::{State, StoreError};
 pub use front::{Batch, Coming, Commit, Done, Settings, Store};
 #[cfg(feature = "mysql")]
-pub use mysql::{mysql};
+pub use mysql::mysql;
 pub use new_sessions::NewSessions;
 pub use note::{Groups, Label, Missed, Note, NoteKey, Receipts, Receiver, Unsettled};
 pub use op::{Body, Entry, Op, Outcome};
@@ -73,7 +73,8 @@ pub use embedded::replica::set_aside::{SET_ASIDE_MARK, SetAsideReason, SetAsideS
 pub use fan_out::{FAN_OUT_END, cursor_note, early_note, fan_out_position, session_has};
 pub use format::delayed_file::{decode_delayed_file, encode_delayed_file};
 pub use format::{
-    DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_entry_as, encode_message, encode_message_as, encode_session, encode_session_as,
+    DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_entry_as, encode_message,
+    encode_message_as, encode_session, encode_session_as,
 };
 pub use front::overflow::allow_overflow;
 pub use front::queued_ids::{OVERFLOW_NOTE, QueuedIds};

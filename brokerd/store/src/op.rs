@@ -1,7 +1,7 @@
 use std::num::NonZeroU32;
 
-use mqtt::{Tags, MessageId, PacketId, Qos};
 use mqtt::message::SharedMessage;
+use mqtt::{MessageId, PacketId, Qos, Tags};
 
 use crate::backend::Delayed;
 use crate::note::{Note, NoteKey};
@@ -116,8 +116,8 @@ impl Op {
             Self::PutDelayed(delayed) => size_of::<Delayed>() + delayed.message.heap_size(),
             Self::Enqueue { entry: Entry { body: Body::Inline(message), .. }, .. } => message.heap_size(),
             Self::SaveSession { record, .. } => {
- size_of::<SessionRecord>() + record.subscriptions.len() * 96 + record.details.heap_size()
-},
+                size_of::<SessionRecord>() + record.subscriptions.len() * 96 + record.details.heap_size()
+            }
             Self::PutRetained { topic, message, .. } => topic.len() + message.as_ref().map_or(0, |one| one.heap_size()),
             Self::DropRetained { topic, .. } => topic.len(),
             Self::PutNote(note) => match &**note {

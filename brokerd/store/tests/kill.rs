@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mqtt::{Tags, Message, MessageId, PacketId, Qos};
+use mqtt::{Message, MessageId, PacketId, Qos, Tags};
 use store::{Backend, Batch, Body, Claim, DiskSettings, Entry, Op, Settings, Sid, Store};
 
 /// The number of batches whose entries stay in a queue.
@@ -43,8 +43,7 @@ fn packet_id(batch: u64) -> PacketId {
 fn publish_ops(batch: u64, [drained, full, inline]: [Sid; 3]) -> Vec<Op> {
     let enqueue = |sid, body| {
         let tags = Tags::default();
-        let entry =
-            Entry { qos: Qos::ExactlyOnce, retain: false, tags, shared: None, expires_at: None, body };
+        let entry = Entry { qos: Qos::ExactlyOnce, retain: false, tags, shared: None, expires_at: None, body };
         Op::Enqueue { sid, epoch: 1, seq: batch, entry }
     };
     let body = message(batch);

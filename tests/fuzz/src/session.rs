@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, Qos, ReasonCode, Time, Version};
 use mqtt::codec::{self, Framed, Limits};
 use mqtt::session::{
     Capabilities, Closing, Delivery, Event, Outputs, Priorities, QueueLimits, ServerLimits, Session, SessionLimits,
     WhenFull, negotiate,
 };
+use mqtt::{Message, Qos, ReasonCode, Tags, Time, Version};
 
 const CODEC_LIMITS: Limits = Limits {
     max_packet_size: 10_000,

@@ -48,7 +48,7 @@ fn layers_of(large: &str) -> Vec<Vec<&'static str>> {
 }
 
 /// The crates that have several modules, by their folders in `brokerd`, and those that are one module.
-const MULTI_MODULE_CRATES: [&str; 5] = [".", "access", "admin", "base", "engine"];
+const MULTI_MODULE_CRATES: [&str; 6] = [".", "access", "admin", "base", "engine", "node"];
 const SINGLE_MODULE_CRATES: [&str; 5] = ["cluster", "config", "connectors", "handoff", "http"];
 
 fn top_module(file: &Path, source: &Path) -> String {
@@ -62,7 +62,7 @@ fn files_with_layers(large: &str) -> Vec<(PathBuf, usize)> {
     for file in crate::files(&source, "rs") {
         let module = top_module(&file, &source);
         let is_test = file.strip_prefix(&source).unwrap().iter().any(|part| part == "tests");
-        if !is_test && !["mod", "lib", "compat", "tests", "fuzz"].contains(&module.as_str()) {
+        if !is_test && !["mod", "lib", "tests", "fuzz"].contains(&module.as_str()) {
             let layer = layers.iter().position(|names| names.contains(&module.as_str()));
             found.push((file, layer.unwrap_or_else(|| panic!("`{module}` of `{large}` has no row in modules.md"))));
             seen.insert(module);
@@ -116,9 +116,7 @@ fn modules_import_only_what_the_table_allows() {
             let (text, is_single) = (std::fs::read_to_string(&file).unwrap(), SINGLE_MODULE_CRATES.contains(name));
             let module = if is_single { (*name).to_owned() } else { top_module(&file, &source) };
             seen.insert(module.clone());
-            if ["lib", "main", "compat", "internal", "defaults", "embed", "program", "broker"]
-                .contains(&module.as_str())
-            {
+            if ["lib", "main", "defaults", "embed", "program", "broker"].contains(&module.as_str()) {
                 continue;
             }
             let Some(allowed) = table.get(module.as_str()) else {
@@ -244,6 +242,7 @@ fn add_used_modules(text: &str, module: &str, files: &BTreeMap<String, PathBuf>,
 fn files_of_brokerctl_do_not_import_each_other_in_a_cycle() {
     assert_no_cycle("brokerctl/src");
     assert_no_cycle("brokerctl/bench/src");
+    assert_no_cycle("brokerctl/migrate/src");
 }
 
 fn assert_no_cycle(folder: &str) {

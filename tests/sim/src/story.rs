@@ -204,17 +204,12 @@ impl Story {
             StoryFamily::Rejoin => 3,
             StoryFamily::Shutdown | StoryFamily::Partition => random.pick(&[3, 3, 5]),
         };
-        let count = if matches!(
-            theme,
-            StoryFamily::Offline
-                | StoryFamily::Rejoin
-                | StoryFamily::Import
-                | StoryFamily::Drain
-        ) {
-            1
-        } else {
-            random.within(1..4)
-        };
+        let count =
+            if matches!(theme, StoryFamily::Offline | StoryFamily::Rejoin | StoryFamily::Import | StoryFamily::Drain) {
+                1
+            } else {
+                random.within(1..4)
+            };
         let faults: Vec<Fault> = (0..count).map(|_| Fault::of_theme(theme, nodes, &mut random)).collect();
         let any = random.pick(&[Storage::Memory, Storage::Disk, Storage::Replicas]);
         let storage = match theme {

@@ -144,7 +144,6 @@ fn batches_of_sessions_lose_nothing() {
     assert_guarantees(StoryFamily::Drain, 0..3);
 }
 
-
 #[test]
 fn stop_of_all_nodes_loses_nothing() {
     assert_guarantees(StoryFamily::Shutdown, 0..4);

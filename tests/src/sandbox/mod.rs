@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use brokerd_config::{self as config, Config, Machine, Sources};
+use brokerd_config::{Machine, Sources};
 use brokerd_engine::worker::Workers;
 use brokerd_node::broker::{Broker, Origin, StartOptions};
 use tempfile::TempDir;

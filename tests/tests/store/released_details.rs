@@ -42,7 +42,9 @@ async fn assert_typed(store: Arc<dyn Backend>) {
     assert_eq!(details("drops").drops.as_ref().unwrap().by_cause().collect::<Vec<_>>(), [("qos0_msg", 1)]);
     assert_eq!((details("tenant").tenant.as_deref(), details("user").user_stamp), (Some("acme"), Some(u64::MAX)));
     let times = details("user").times.unwrap();
-    assert!(0 < times.created_at && times.created_at <= times.connected_at && times.connected_at <= times.disconnected_at);
+    assert!(
+        0 < times.created_at && times.created_at <= times.connected_at && times.connected_at <= times.disconnected_at
+    );
     assert_eq!(times.end_cause, Some(EndCause::Lost));
 
     let first_of = async |client: &str| {
@@ -97,7 +99,9 @@ async fn assert_delivered(options: NodeOptions) {
 async fn disk_store_of_last_release_opens() {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().display().to_string();
-    assert!(Command::new("tar").args(["xzf", &format!("{FOLDER}/disk.tar.gz"), "-C", &data]).status().unwrap().success());
+    assert!(
+        Command::new("tar").args(["xzf", &format!("{FOLDER}/disk.tar.gz"), "-C", &data]).status().unwrap().success()
+    );
     assert_typed(store::disk(&DiskSettings::new(directory.path().join("store"))).unwrap()).await;
     assert_delivered(options("disk", &[]).set("node.data_dir", &data)).await;
 }
@@ -126,7 +130,9 @@ async fn postgres_tables_of_last_release_open() {
 async fn mysql_tables_of_last_release_open() {
     let server = Server::start(Kind::Mariadb);
     assert!(server.ask(&format!("CREATE DATABASE released; USE released; source {FOLDER}/mysql.sql")));
-    let settings = ServerSettings { database: "released".into(), user: "root".into(), ..ServerSettings::new(server.address()) };
+    let settings =
+        ServerSettings { database: "released".into(), user: "root".into(), ..ServerSettings::new(server.address()) };
     assert_typed(store::mysql(&settings).await.unwrap()).await;
-    assert_delivered(options("mysql", &[("address", &server.address()), ("user", "root"), ("database", "released")])).await;
+    assert_delivered(options("mysql", &[("address", &server.address()), ("user", "root"), ("database", "released")]))
+        .await;
 }

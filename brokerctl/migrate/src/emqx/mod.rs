@@ -62,7 +62,6 @@ mod zones;
 
 use std::path::PathBuf;
 
-use super::outcome::{Outcome, MigrationResult};
 use self::archive::{Survey, is_archive};
 use self::authorization::RuleFiles;
 use self::compose_container::Container;
@@ -71,6 +70,7 @@ use self::env_file::EnvFile;
 use self::releases::{Releases, Version};
 use self::sources::{LoadedConfig, Sources};
 use super::directory::Directory;
+use super::outcome::{MigrationResult, Outcome};
 use super::paths::{Mappings, Paths};
 use super::report::{Location, Remark, Report};
 use crate::Error;

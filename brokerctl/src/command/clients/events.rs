@@ -11,8 +11,8 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::text::{non_empty, wrapped};
-use files::words::printable;
 use crate::time::rfc3339;
+use files::words::printable;
 
 /// `None` if the node cannot answer. The caller's other output is still useful.
 pub(crate) async fn fetch(api: &mut Api, client_id: &str) -> Option<QueryClientEvents> {

@@ -19,8 +19,8 @@ use crate::lists;
 use crate::output::json;
 use crate::session::CommandContext;
 use crate::text::non_empty;
-use files::words::{printable, shell_quote};
 use crate::time::rfc3339;
+use files::words::{printable, shell_quote};
 
 #[derive(Serialize)]
 struct ClientJson<C> {

@@ -42,7 +42,7 @@ fn rows() -> [(&'static str, Client); 2] {
         ..pump.clone()
     };
     let pump = Client { tenant: Some("acme".into()), ..pump };
-    [("n1", pump), ("n2", away.into())]
+    [("n1", pump), ("n2", away)]
 }
 
 #[test]

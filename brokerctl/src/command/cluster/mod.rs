@@ -4,11 +4,11 @@ mod status;
 
 use std::time::Duration;
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use clap::Subcommand;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ForgetQuestion, Members, Nothing};
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

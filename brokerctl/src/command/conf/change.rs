@@ -137,7 +137,6 @@ async fn send(
             is_confirmed,
             allows_hidden: flags.hidden,
             is_forced: flags.is_forced,
-            ..QueryConfigChange::default()
         };
         let Answer::ConfigChange(mut changed) = ask(api, None, Question::ConfigChange(change)).await? else {
             return Err(Failure::unexpected());

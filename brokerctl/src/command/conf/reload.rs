@@ -15,8 +15,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::{json, paragraph};
 use crate::session::CommandContext;
-use files::words::{pluralize, printable};
 use crate::text::wrapped;
+use files::words::{pluralize, printable};
 
 #[derive(Debug, Serialize)]
 struct NodeReload {

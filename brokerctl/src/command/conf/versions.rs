@@ -11,8 +11,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use files::words::printable;
 use crate::time::rfc3339;
+use files::words::printable;
 
 pub(super) async fn fetch(
     api: &mut Api,

@@ -162,8 +162,7 @@ mod tests {
         (name.into(), sight)
     }
     fn reports(nodes: &[(String, Sight)]) -> NodeReports {
-        let sights = NodeReports { nodes: nodes.to_vec(), ..NodeReports::default() };
-        sights
+        NodeReports { nodes: nodes.to_vec(), ..NodeReports::default() }
     }
     fn moves_by(thresholds: &Thresholds, nodes: &[(String, Sight)]) -> Vec<(String, String, u64)> {
         let moves = thresholds.plan(&reports(nodes)).unwrap_or_default();

@@ -14,8 +14,8 @@ use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::session::CommandContext;
-use files::words::printable;
 use crate::time::millis;
+use files::words::printable;
 
 /// Run a rule on one message, without a broker
 ///

@@ -10,12 +10,12 @@ use serde::Serialize;
 
 use super::problems::{Problem, problems, suggested_command};
 use crate::api::{Api, QueryScope};
-use crate::{drain, time};
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::table::{self, Layout};
-use files::words::printable;
 use crate::text::wrapped;
+use crate::{drain, time};
+use files::words::printable;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of printed problems. `alarms list` shows all.

@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::sample::Sample;
 use crate::command::status::{Problem, problems, suggested_command};
-use crate::{drain, time};
 use crate::failure::Failure;
 use crate::output::print_key_values;
 use crate::table::{self, Layout};
+use crate::{drain, time};
 use files::words::printable;
 
 /// Clients on a screen. Each is selected by one digit.

@@ -16,9 +16,9 @@ use crate::args::{Format, duration, topic_filter};
 use crate::command::top::terminal::Terminal;
 use crate::failure::Failure;
 use crate::output::json;
-use crate::{payload, sparkplug_views};
 use crate::session::CommandContext;
 use crate::table::{self, Layout};
+use crate::{payload, sparkplug_views};
 use files::words::printable;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);

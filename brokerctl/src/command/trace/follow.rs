@@ -19,8 +19,8 @@ use crate::api::{Api, QueryScope};
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::session::CommandContext;
-use files::words::printable;
 use crate::time::millis;
+use files::words::printable;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A node ends the trace if nobody reads it for this long.

@@ -7,8 +7,8 @@ use proto::admin::trace_field::Value;
 use serde_json::Map;
 
 use crate::text::escaped;
-use files::words::printable;
 use crate::time::rfc3339;
+use files::words::printable;
 
 /// `TIME NODE CLIENT EVENT PACKET name=value ...`
 pub(super) fn text(node: &str, line: &TraceLine) -> String {

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use files::pem;
 use proto::admin::IdentityOrder;
-use aws_lc_rs::digest::{SHA256, digest};
 
 use super::scram;
 use crate::command::passwd::ask_and_hash;

@@ -23,12 +23,12 @@ use proto::admin::IdentityImport;
 pub(crate) use self::options::Import;
 use self::options::ImportJson;
 use crate::api::{Api, ensure_replicated};
-use migrate::archive::is_archive;
 use crate::command::names::require_groups;
 use crate::command::users::superusers;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 use files::words::{pluralize, printable};
+use migrate::archive::is_archive;
 use parsed::{ImportEntry, ParsedImport};
 use upload::{duplicate_names, print_errors, upload_all};
 

@@ -2,13 +2,13 @@
 
 use std::num::NonZeroU32;
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{hmac, pbkdf2};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use proto::admin::ScramQuestion;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::{hmac, pbkdf2};
 use stringprep::saslprep;
 
 use crate::api::Api;

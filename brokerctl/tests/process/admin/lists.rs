@@ -154,7 +154,8 @@ async fn paging_and_search_read_few_rows() {
         let (mut rows, mut list) = (0, list);
         loop {
             let question = NodeQuestion { question: Some(Question::Clients(list.clone())) };
-            let answer = NodeAnswer::decode(node.answer(question.encode_to_vec().into()).await).unwrap();
+            let answer =
+                NodeAnswer::decode(node.answer(proto::peer::Call::Admin(question.into())).await.unwrap()).unwrap();
             let Some(Answer::Clients(clients)) = answer.answer else { panic!("no clients") };
             rows += clients.rows.len();
             if answer.next.is_empty() || list.select.is_none() {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_admin::grpc::{Admin, AdminParts, Listener, Local, NodeInfo, Nodes, Order, ThisNode};
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::Boxed;
@@ -20,6 +19,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::admin::node_question::Question;
 use proto::admin::{NodeAnswer, node_answer};
+use proto::peer::Call;
 
 const WORKERS: usize = 2;
 
@@ -250,7 +250,7 @@ impl Nodes for Peers {
                 Some((name, Peer::Answers(clients))) => Ok(this_node(name, *clients).answer(question).await.unwrap()),
                 Some((_, Peer::Scripted(script))) => {
                     let Call::Admin(question) = question else { return Err(AskError::Declined(node.into())) };
- let answer = question.question.map(script);
+                    let answer = question.question.map(script);
                     Ok(NodeAnswer { answer, ..NodeAnswer::default() }.encode_to_vec().into())
                 }
                 Some((_, Peer::Silent)) => Err(AskError::Silent(node.into())),

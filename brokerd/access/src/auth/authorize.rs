@@ -134,16 +134,6 @@ impl Policy {
         })
     }
 
-    /// Rechecks an action that was allowed earlier, such as a subscription or a will. The action is not revoked if a
-    /// source's response is missing, or if the client logged in before a restart or on another node.
-    #[must_use]
-    pub fn check_again(&self, check: &Check<'_>, known: CacheView<'_>) -> Verdict {
-        self.decide(check, known, |decided| match decided.verdict() {
-            Verdict::Deny if self.unknown_login_may_allow(&decided, check) => Verdict::Unknown,
-            verdict => verdict,
-        })
-    }
-
     /// Whether an external source may have accepted the client, but this node has no record of that login.
     pub(super) fn is_login_unknown(&self, identity: &Identity) -> bool {
         let is_external = match identity.principal.full_name() {

@@ -40,25 +40,15 @@ impl CertChain {
 pub(super) type RevocationCheck = Box<dyn Fn(&CertChain) -> bool + Send + Sync>;
 
 impl Access {
-    /// Sets the function that checks a listener's id and a client's chain against the revocation lists. Only the first
+    /// Sets the function that checks a client's chain against the revocation lists. Only the first
     /// call counts.
-    pub fn check_certificates_with(&self, is_revoked: impl Fn(&str, &[Vec<u8>]) -> bool + Send + Sync + 'static) {
-        self.check_chains_with(move |chain| is_revoked(&chain.listener, &chain.certificates));
-    }
-
-    /// Like [`Self::check_certificates_with`], and the function also gets the CAs of a chain.
     pub fn check_chains_with(&self, is_revoked: impl Fn(&CertChain) -> bool + Send + Sync + 'static) {
         self.rules().logins.is_revoked.get_or_init(|| Box::new(is_revoked));
     }
 }
 
 impl Identity {
-    /// Makes later publications depend on the client's certificates. `chain` returns the listener's id and the certificates.
-    pub fn note_certificate(&mut self, chain: impl FnOnce() -> Option<(String, Vec<Vec<u8>>)>) {
-        self.note_chain(|| chain().map(|(listener, certificates)| CertChain::new(listener, certificates, Vec::new())));
-    }
-
-    /// Like [`Self::note_certificate`], and they also depend on the CAs of the chain.
+    /// Makes later publications depend on the client's certificates.
     pub fn note_chain(&mut self, chain: impl FnOnce() -> Option<CertChain>) {
         if let Some(proof) = self.login.as_mut().filter(|proof| proof.chain.is_none())
             && let Some(chain) = chain()

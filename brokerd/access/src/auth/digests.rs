@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use brokerd_config::{AuthBackend, AuthBody, AuthTarget, BackendKind, Listener};
 use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use brokerd_config::{AuthBackend, AuthBody, AuthTarget, BackendKind, Listener};
 use rules::{Filling, NamedTemplate};
 
 use super::Policy;

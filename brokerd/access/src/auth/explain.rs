@@ -48,18 +48,6 @@ impl Policy {
         self.explain_check(&Check::new(client_id, &identity(user, address), action), CacheView::default())
     }
 
-    /// Like [`Self::explain`], but queries the external sources.
-    pub async fn explain_all(
-        &self,
-        client_id: &str,
-        user: &str,
-        address: IpAddr,
-        action: Action<'_>,
-    ) -> AuthzExplanation {
-        let identity = identity(user, address);
-        self.explain_request(&Check::new(client_id, &identity, action)).await.1
-    }
-
     /// Decides as for a packet of this identity, but without the cache of its connection.
     pub async fn explain_request(&self, check: &Check<'_>) -> (Verdict, AuthzExplanation) {
         let client = self.credentials(check.client_id.into(), check.identity, None);

@@ -23,7 +23,7 @@ impl Access {
         self.identify(credentials).await.map(|proven| proven.principal)
     }
 
-    pub async fn identify(&self, given: Credentials) -> Result<Authenticated, Denied> {
+    pub(crate) async fn identify(&self, given: Credentials) -> Result<Authenticated, Denied> {
         self.identify_applicant(&Applicant::plain(self.rules(), &given), given).await
     }
 

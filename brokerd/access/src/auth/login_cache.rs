@@ -1,10 +1,10 @@
 //! Caches correct passwords, so that a reconnect storm does not cost one hash per client. The key is a keyed digest of
 //! user, password and stored hash, so an entry becomes invalid when any of them changes. An entry can have a value.
 
+use aws_lc_rs::{hmac, rand};
 use brokerd_base::metrics::Counter;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
-use aws_lc_rs::{hmac, rand};
 
 pub(super) type CacheTag = [u8; 32];
 

@@ -14,7 +14,12 @@ impl Access {
     /// How to accept clients whose name, password, token or certificate was refused.
     #[must_use]
     pub fn login_remedy(&self, listener: &Listener, user: Option<&str>, client_id: &str) -> Remedy {
-        self.remedy_for_sources(&listener.sources, listener.scope.tenant.fixed().map_or("", |name| name), user, client_id)
+        self.remedy_for_sources(
+            &listener.sources,
+            listener.scope.tenant.fixed().map_or("", |name| name),
+            user,
+            client_id,
+        )
     }
 
     pub(super) fn remedy_for_sources(

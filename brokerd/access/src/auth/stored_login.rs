@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use mqtt::{Metadata, Message};
 use brokerd_base::metrics::Counter;
+use mqtt::{Message, Metadata};
 use prost::Message as _;
 use tokio::time::Instant;
 

@@ -19,7 +19,7 @@ pub(super) struct QueuedBans {
 
 impl Identities {
     /// Bans a client or address on all nodes, within `tenant` unless that is empty. Returns whether the ban was queued.
-    pub fn ban_soon(&self, tenant: &str, banned: &Banned, lasts: Duration, why: String) -> bool {
+    pub(crate) fn ban_soon(&self, tenant: &str, banned: &Banned, lasts: Duration, why: String) -> bool {
         let Ok(key) = banned.key_of(tenant) else { return false }; // no row can have this client id in its name
         let mut waiting = self.0.queued_bans.waiting.lock();
         if waiting.len() >= MAX_QUEUED || self.bans() >= MAX_AUTO_BANS {

@@ -115,7 +115,7 @@ impl Identities {
 
     /// A ban that applies to all tenants.
     #[must_use]
-    pub fn ban_of_names(&self, client_id: &str, user: Option<&str>) -> Option<Banned> {
+    pub(crate) fn ban_of_names(&self, client_id: &str, user: Option<&str>) -> Option<Banned> {
         self.ban_of_tenant("", client_id, user)
     }
 

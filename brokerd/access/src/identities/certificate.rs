@@ -1,8 +1,8 @@
 //! Client certificates, stored and found by a digest of the certificate or of its public key.
 
+use aws_lc_rs::digest::{SHA256, digest};
 use files::pem::Facts;
 use proto::identities::{Credential, Row};
-use aws_lc_rs::digest::{SHA256, digest};
 
 use super::credential::Kind;
 use super::{Identities, Key, is_valid_at};

@@ -109,7 +109,7 @@ pub fn full_name<'a>(tenant: &str, name: &'a str) -> Cow<'a, str> {
 
 /// The part of a full name that the client sends, and that rules contain.
 #[must_use]
-pub fn plain_name(known: &str) -> &str {
+pub(crate) fn plain_name(known: &str) -> &str {
     split_tenant(known).1
 }
 

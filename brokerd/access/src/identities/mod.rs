@@ -70,8 +70,9 @@ pub use backup::{BackupRow, Restoring, is_key};
 pub use banned::Banned;
 use brokerd_base::registry::Clock;
 pub use certificate::{Fingerprints, LENGTH as FINGERPRINT};
+pub(crate) use key::plain_name;
 pub(crate) use key::split_tenant;
-pub use key::{BadName, EVERYBODY, Key, Kind, MAX_NAME_LEN, full_name, plain_name};
+pub use key::{BadName, EVERYBODY, Key, Kind, MAX_NAME_LEN, full_name};
 pub use orders::{NewCredential, Overlap, Refusal};
 use parking_lot::RwLock;
 pub use peers::{Peers, disabled_response};
@@ -84,7 +85,8 @@ use table::Table;
 pub use tenants::TenantCount;
 use tokio::sync::Notify;
 use usage::UsageQueue;
-pub use validity::{expiry_of, is_disabled, is_valid_at, match_secret, row_exists};
+pub(crate) use validity::match_secret;
+pub use validity::{expiry_of, is_disabled, is_valid_at, row_exists};
 
 pub const VERSION: u32 = 1;
 /// How long to report that a name was created twice, in microseconds.
@@ -200,13 +202,13 @@ impl Identities {
 
     /// Increases with every change of a group, or of the rules for all clients.
     #[must_use]
-    pub fn version_of_groups(&self) -> u64 {
+    pub(crate) fn version_of_groups(&self) -> u64 {
         self.0.table.read().groups_version
     }
 
     /// Whether there may be rules for client ids, for user names or for everybody.
     #[must_use]
-    pub fn has_client_rules(&self) -> bool {
+    pub(crate) fn has_client_rules(&self) -> bool {
         self.0.table.read().has_client_rules
     }
 

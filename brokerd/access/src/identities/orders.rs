@@ -7,9 +7,9 @@ use proto::identities::{About, Credential, Hold, Row, Stamp};
 use super::validity::{expiry_of, is_disabled, is_obsolete, is_valid_at, row_exists};
 use super::{VERSION, hash64};
 
-pub const MAX_CREDENTIALS: usize = 4;
+pub(crate) const MAX_CREDENTIALS: usize = 4;
 /// Lower than the limit on credentials, because each password costs a slow check.
-pub const MAX_PASSWORDS: usize = 2;
+pub(crate) const MAX_PASSWORDS: usize = 2;
 /// The number of ended credentials to remember, so that the other side of a network partition cannot revive them.
 const MAX_ENDED_CREDENTIALS: usize = 8;
 /// Includes ended credentials, which cannot be dropped while an older one is valid.
@@ -197,7 +197,7 @@ pub fn enable(row: &mut Row) -> Result<(), Refusal> {
 }
 
 /// Records the first use of a credential. Returns whether it was the first.
-pub fn record_first_use(row: &mut Row, stamp: Stamp, id: &str) -> bool {
+pub(crate) fn record_first_use(row: &mut Row, stamp: Stamp, id: &str) -> bool {
     let found = row.credentials.iter_mut().find(|one| one.id == id && one.adopted == 0);
     let is_news = found.is_some();
     found.into_iter().for_each(|one| one.adopted = stamp.hlc);

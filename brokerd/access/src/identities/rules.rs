@@ -19,8 +19,6 @@ pub fn is_rule(key: &str) -> bool {
     key.starts_with(Kind::Rule.letter())
 }
 
-
-
 impl Identities {
     /// Stores the rows in this directory, which the first row creates.
     pub fn open_on_demand(&self, directory: PathBuf) {

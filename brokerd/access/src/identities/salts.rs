@@ -4,10 +4,10 @@
 //! The salts are derived from a key, which is created for the first request. The key is in a row of kind `Ban`, because
 //! no list shows such a row without a ban.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD_NO_PAD;
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
 
 use super::{Identities, Key, Kind, Refusal, bans, row_exists};
 

@@ -1,9 +1,9 @@
 //! Generated secrets. They are so long that a fast digest protects them well enough.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::credential::Kind;
 use super::orders::NewCredential;

@@ -1,15 +1,12 @@
 //! The rows of the stored configuration. They have a table of their own, which keeps their secrets out of most
 //! people's backups.
 
-
 use super::{About, Identities, Key, Kind, Row, Stamp, VERSION, table};
 
 /// In an archive, this tells a row from those of the user database. A stored format.
 const ARCHIVE_LETTER: char = 'S';
 /// All rows have the same, so that the later edit wins even if two nodes have created the row.
 const MADE: Stamp = Stamp { hlc: 1, node: 0 };
-
-
 
 #[must_use]
 pub fn to_archive_key(key: &str) -> Box<str> {

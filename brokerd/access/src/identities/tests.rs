@@ -439,7 +439,12 @@ impl Peers for Link {
     fn up(&self) -> Vec<String> {
         vec!["other".into()]
     }
-    fn ask<'a>(&'a self, _: &'a str, question: proto::identities::Ask, _: Duration) -> Boxed<'a, Result<bytes::Bytes, String>> {
+    fn ask<'a>(
+        &'a self,
+        _: &'a str,
+        question: proto::identities::Ask,
+        _: Duration,
+    ) -> Boxed<'a, Result<bytes::Bytes, String>> {
         Box::pin(async move {
             if self.is_partitioned.load(Ordering::Acquire) {
                 return Err("cut".to_owned());

@@ -34,11 +34,11 @@ impl UsageRecord {
 }
 
 impl Identities {
-    pub fn was_used(&self, name: &str, credential: &str) {
+    pub(crate) fn was_used(&self, name: &str, credential: &str) {
         self.enqueue_usage(name, UsageRecord { credential: credential.to_owned(), hash: None });
     }
 
-    pub fn was_hashed(&self, name: &str, credential: &str, hash: Vec<u8>) {
+    pub(crate) fn was_hashed(&self, name: &str, credential: &str, hash: Vec<u8>) {
         self.enqueue_usage(name, UsageRecord { credential: credential.to_owned(), hash: Some(hash) });
     }
 

@@ -45,7 +45,7 @@ pub(super) fn is_obsolete(row: &Row, credential: &Credential, now: u64) -> bool 
 }
 
 #[must_use]
-pub fn match_secret<'r>(row: &'r Row, secret: &[u8], now: u64) -> Option<&'r Credential> {
+pub(crate) fn match_secret<'r>(row: &'r Row, secret: &[u8], now: u64) -> Option<&'r Credential> {
     let id = secret_id(secret)?;
     let named = row.credentials.iter().find(|one| one.id == id && one.kind == Kind::Secret as i32)?;
     (is_valid_at(row, named, now) && verify_secret(&named.check, secret)).then_some(named)

@@ -42,7 +42,7 @@ pub struct Requirements {
 
 /// The load averages of 1, 5 and 15 minutes. Empty if unknown.
 #[must_use]
-pub fn load_averages() -> Vec<f32> {
+pub(crate) fn load_averages() -> Vec<f32> {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').take(3).filter_map(|load| load.parse().ok()).collect()
 }

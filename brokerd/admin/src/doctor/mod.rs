@@ -5,7 +5,8 @@ mod members;
 mod server;
 
 use brokerd_base::alarms::Severity;
-pub use machine::{Machine, Requirements, load_averages, max_files};
+pub(crate) use machine::load_averages;
+pub use machine::{Machine, Requirements, max_files};
 pub use members::{MemberInfo, members, two_node_warning};
 pub use server::server_settings;
 

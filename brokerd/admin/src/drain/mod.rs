@@ -153,7 +153,7 @@ impl Drain {
 
     /// The sessions and the delayed messages that a finished drain has left on this node. Those in a shared store need
     /// not move.
-    pub async fn left_behind(&self) -> (u64, usize) {
+    pub(crate) async fn left_behind(&self) -> (u64, usize) {
         let DrainParts { workers, sessions, .. } = &self.0.parts;
         let was_to_move = sessions.is_some() && self.progress().phase == Phase::Drained;
         if was_to_move { (workers.count().await.total, workers.delayed()) } else { (0, 0) }

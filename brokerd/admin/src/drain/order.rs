@@ -49,7 +49,7 @@ impl Order {
     }
 
     #[must_use]
-    pub fn sessions_to(self, members: &[String]) -> Self {
+    pub(crate) fn sessions_to(self, members: &[String]) -> Self {
         Self { successors: members[..members.len().min(MAX_SERVER_REFERENCES)].to_vec(), ..self }
     }
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{Nothing, QueryAccessDigests, QueryReply, QueryRequest};
+use proto::peer::Call;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

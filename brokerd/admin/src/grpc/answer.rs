@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, OnceLock, Weak};
 
-use proto::peer::Call;
 use brokerd_access::identities::Identities;
 use brokerd_base::audit::Audit;
 use brokerd_base::metrics::Histogram;
@@ -18,6 +17,7 @@ use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion};
+use proto::peer::Call;
 
 use super::asker::Dashboard;
 use super::bridges::{self, BridgeControl};

@@ -61,11 +61,6 @@ pub(super) async fn decide(
         let file = settings.iter().find(|setting| rule.is_in_file && setting.key == "auth.acl_file");
         answer.file = file.map(|file| file.value.trim_matches('"').to_owned()).unwrap_or_default();
     }
-    let decision = QueryDecision {
-        explanation: Some(answer),
-        rewritten,
-        is_unavailable: verdict == Verdict::Failed,
-        ..QueryDecision::default()
-    };
+    let decision = QueryDecision { explanation: Some(answer), rewritten, is_unavailable: verdict == Verdict::Failed };
     Ok(decision)
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_cluster::MemberState;
 use prost::Message;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{NodeAnswer, NodeQuestion, Nothing};
+use proto::peer::Call;
 
 use super::answer::ThisNode;
 

@@ -19,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_EVENTS: usize = 200;
 
 fn missing_node(node: &str, why: impl Into<String>) -> QueryNodeText {
-    let text = QueryNodeText { node: node.to_owned(), text: why.into(), ..QueryNodeText::default() };
-    text
+    let text = QueryNodeText { node: node.to_owned(), text: why.into() };
+    QueryNodeText { node: node.to_owned(), text: why.into(), ..QueryNodeText::default() }
 }
 
 fn event_row(node: &str, event: ConnectionEvent) -> QueryClientEvent {
@@ -33,9 +33,18 @@ fn event_row(node: &str, event: ConnectionEvent) -> QueryClientEvent {
         listener: event.listener,
         reason: event.reason,
         cause: event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default(),
-        ..QueryClientEvent::default()
     };
-    row
+    QueryClientEvent {
+        at: event.at,
+        count: event.count.into(),
+        node: node.to_owned(),
+        event: event.event.to_owned(),
+        address: event.address,
+        listener: event.listener,
+        reason: event.reason,
+        cause: event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default(),
+        ..QueryClientEvent::default()
+    }
 }
 
 fn session_row(node: &str, details: ClientDetails) -> QueryClientSession {

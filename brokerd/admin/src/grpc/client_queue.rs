@@ -24,7 +24,6 @@ pub(super) async fn list(this: &ThisNode, asked: &QueryQueuePage) -> Result<Quer
         rows: page.messages.iter().map(|queued| row(queued, asked.with_payloads)).collect(),
         has_more: page.has_more,
         count: page.count as u64,
-        ..QueryQueue::default()
     };
     Ok(queue)
 }
@@ -63,11 +62,7 @@ pub(super) async fn purge(this: &ThisNode, client_id: &str) -> Result<QueryPurge
         in_flight = purged.in_flight,
         "an operator purged a queue"
     );
-    let answer = QueryPurged {
-        queued: purged.queued as u64,
-        in_flight: purged.in_flight as u64,
-        kept: purged.kept as u64,
-        ..QueryPurged::default()
-    };
+    let answer =
+        QueryPurged { queued: purged.queued as u64, in_flight: purged.in_flight as u64, kept: purged.kept as u64 };
     Ok(answer)
 }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_cluster::{AskError, Member, MemberState};
 use prost::Message;
 use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{Absent, AskPart, AskRequest, ListQuestion, NodeAnswer, NodeQuestion, Silent, Summary};
+use proto::peer::Call;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{AskError, Cluster, JoinError, Member};
 use bytes::Bytes;
+use proto::peer::Call;
 
 pub trait Nodes: Send + Sync {
     /// All known members, including those that are down.

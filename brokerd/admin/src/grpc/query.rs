@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_engine::worker::RefusedRequest;
 use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::query_server::{self, Query};
 use proto::admin::{QueryRefusal, QueryRefusals, QueryReply, QueryRequest};
+use proto::peer::Call;
 use tonic::{Request, Response, Status};
 
 use super::answer::ThisNode;
@@ -174,10 +174,8 @@ pub(super) async fn reply(this: &ThisNode, question: &Question) -> QueryReply {
             set_aside::answer(this, question.clone()).await.unwrap_or_else(Answer::Error)
         }
         Question::Refusals(client_id) => {
-            let refusals = QueryRefusals {
-                rows: this.local.refusals(client_id).await.into_iter().map(refusal_row).collect(),
-                ..QueryRefusals::default()
-            };
+            let refusals =
+                QueryRefusals { rows: this.local.refusals(client_id).await.into_iter().map(refusal_row).collect() };
             Answer::Refusals(refusals)
         }
         Question::Sparkplug(query) => {
@@ -232,7 +230,14 @@ fn refusal_row(refused: RefusedRequest) -> QueryRefusal {
         topic: refused.topic.into(),
         result: refused.result.into(),
         cause: refused.cause.into(),
-        ..QueryRefusal::default()
     };
-    row
+    QueryRefusal {
+        at: refused.at,
+        count: refused.count,
+        action: refused.action.into(),
+        topic: refused.topic.into(),
+        result: refused.result.into(),
+        cause: refused.cause.into(),
+        ..QueryRefusal::default()
+    }
 }

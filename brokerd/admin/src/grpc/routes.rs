@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_cluster::{AskError, Cluster, RouteSum};
 use prost::Message;
 use proto::admin as wire;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{ListQuestion, NodeAnswer, NodeQuestion};
+use proto::peer::Call;
 
 use super::answer::{refusal, single_page};
 use super::cluster_ops::Outside;

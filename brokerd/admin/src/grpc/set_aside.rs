@@ -89,7 +89,7 @@ impl SetAsideStores {
     async fn check(&self) -> QueryStores {
         let mut exported = self.exported.lock().await;
         exported.take_if(|open| open.used_at.elapsed() >= IDLE_TIMEOUT);
-        let mut stores = QueryStores { rows: list(&self.data_dir).map(to_row).collect(), ..QueryStores::default() };
+        let mut stores = QueryStores { rows: list(&self.data_dir).map(to_row).collect() };
         stores.rows.sort_by_key(|row| row.since);
         self.alarms.report("set_aside", alarm(&self.node, &stores.rows).into_iter().collect(), Instant::now());
         stores
@@ -146,14 +146,8 @@ impl OpenStore {
 }
 
 fn to_row(store: SetAsideStore) -> QueryStore {
-    let row = QueryStore {
-        bytes: store.bytes(),
-        since: store.since,
-        reason: store.reason,
-        id: store.id,
-        ..QueryStore::default()
-    };
-    row
+    let row = QueryStore { bytes: store.bytes(), since: store.since, reason: store.reason, id: store.id };
+    QueryStore { bytes: store.bytes(), since: store.since, reason: store.reason, id: store.id, ..QueryStore::default() }
 }
 
 fn alarm(node: &str, stores: &[QueryStore]) -> Option<AlarmCause> {

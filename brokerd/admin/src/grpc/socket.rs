@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use brokerd_base::sockets::Sockets;
 use brokerd_config as config;
 use proto::endpoint::{self, Endpoint};
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use tokio::net::{UnixListener, UnixStream};
 
 use super::incoming::Listener;

@@ -12,7 +12,6 @@ use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{AdminOrder, node_question};
 
-
 /// The name under which a link of `brokerctl dashboard` logs in.
 pub const LINK_USER: &str = "brokerctl";
 /// The stored key of an administrator is this, followed by the name.

@@ -70,11 +70,6 @@ impl Readiness {
             *phase.write() = Phase::NotReady(why);
         }
     }
-
-    /// The former name of [`Self::set_not_ready`].
-    pub fn is_not_ready(&self, why: &'static str) {
-        self.set_not_ready(why);
-    }
 }
 
 /// The endpoint. Dropping it closes it.
@@ -109,11 +104,6 @@ impl Health {
 
     pub fn set_not_ready(&self, why: &'static str) {
         self.sign().set_not_ready(why);
-    }
-
-    /// The former name of [`Self::set_not_ready`].
-    pub fn is_not_ready(&self, why: &'static str) {
-        self.set_not_ready(why);
     }
 
     #[must_use]

@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::alarms::Board;
 use brokerd_cluster::Cluster;
 use brokerd_engine::worker::{HistoryStatus, Workers};
@@ -23,6 +22,7 @@ use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryReply, QueryRequest};
+use proto::peer::Call;
 pub use search::SearchError;
 use tokio::sync::Semaphore;
 
@@ -79,8 +79,7 @@ impl Histories {
                 return Ok(self.answer(&question).await);
             };
             let request = QueryRequest { question: Some(question), ..QueryRequest::default() };
-            let reply =
-                cluster.ask(node, Call::Query(request.into()), timeout).await.map_err(|it| it.to_string())?;
+            let reply = cluster.ask(node, Call::Query(request.into()), timeout).await.map_err(|it| it.to_string())?;
             QueryReply::decode(reply)
                 .map(|it| it.answer)
                 .map_err(|it| format!("the answer of `{node}` is unreadable: {it}"))

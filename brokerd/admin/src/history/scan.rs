@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{HistoryError, HistoryMessage};
-use mqtt::{Publisher, Message, topic};
+use mqtt::{Message, Publisher, topic};
 use prost::Message as _;
 use proto::admin::{QueryHistoryScan, QueryHistoryScanned, QueryRecorded};
 use tokio::time::{Instant, timeout};

@@ -34,7 +34,7 @@ impl Description {
 
     /// The fields as `name=value name=value`.
     #[must_use]
-    pub fn fields_text(&self) -> String {
+    pub(crate) fn fields_text(&self) -> String {
         self.fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 }

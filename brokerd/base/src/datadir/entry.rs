@@ -150,7 +150,6 @@ pub fn delete_replicas(data_dir: &Path) {
     delete_children(&Entry::Replicas.path(data_dir), is_replica);
 }
 
-
 fn delete_children(directory: &Path, is_own: impl Fn(&str) -> bool) {
     for name in children(directory).ok().flatten().unwrap_or_default().iter().filter(|name| is_own(name)) {
         let _ = fs::remove_dir_all(directory.join(name)); // the next start tries again

@@ -72,5 +72,4 @@ mod tests {
             assert!(!is_service(address), "{address}");
         }
     }
-
 }

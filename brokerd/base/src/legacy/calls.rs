@@ -1,9 +1,9 @@
 //! Requests between nodes. 0.5.0 names a request by a number and often by its first byte, which its answer repeats.
 
-use proto::claims::{WillRequest, Request, Entrust, request, will_request};
 use bytes::Bytes;
 use prost::Message;
 use proto::admin::{Nothing, QueryRequest};
+use proto::claims::{Entrust, Request, WillRequest, request, will_request};
 use proto::peer::{Call, LongBody, RequestBody, Response, handover};
 
 use super::Form;
@@ -271,7 +271,11 @@ mod tests {
             (Call::KeepCopies(<_>::default()), 14, b""),
             (Call::DiskFull(false), 15, b"\x00"),
             (Call::StopStage(Nothing {}), 16, b""),
-            (Call::Handover(peer::Handover { wall: 7, item: Some(handover::Item::AwaitAnswers(Nothing {})) }), 17, b"\x08\x07\x2a\x00"),
+            (
+                Call::Handover(peer::Handover { wall: 7, item: Some(handover::Item::AwaitAnswers(Nothing {})) }),
+                17,
+                b"\x08\x07\x2a\x00",
+            ),
             (Call::Long(LongBody { id: 1, length: 2, legacy_kind: 3 }), 18, b"\x08\x01\x10\x02\x18\x03"),
             (Call::Part(peer::PartRequest { id: 1, offset: 2 }), 19, b"\x08\x01\x10\x02"),
         ];
@@ -290,7 +294,9 @@ mod tests {
     fn old_peer_gets_records_and_wills_in_its_form() {
         let fetch = Request { hlc: 1, what: Some(request::What::Fetch(<_>::default())) };
         let (Call::Claims(read), _) = decode_call(CLAIMS, fetch.encode_to_vec().into()).unwrap() else { panic!() };
-        assert!(matches!(read.what, Some(request::What::Fetch(it)) if crate::legacy::form_of_fetch(&it) == Form::Legacy));
+        assert!(
+            matches!(read.what, Some(request::What::Fetch(it)) if crate::legacy::form_of_fetch(&it) == Form::Legacy)
+        );
 
         let entrust = |will| {
             let what = Some(request::What::Entrust(Entrust { wills: vec![will], ..<_>::default() }));

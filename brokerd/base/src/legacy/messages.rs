@@ -65,13 +65,18 @@ mod tests {
         let sent = peer::Message { metadata, importance: Importance::Mqtt3.into(), ..peer::Message::default() };
         let mut forward = Forward { messages: vec![sent; 2], is_backlog: true, ..Forward::default() };
         downgrade_forward(&mut forward, Form::Legacy);
-        let old = |legacy_mark| {
-            peer::Message { properties: b"\x26\0\x03\x01by\0\x02@a"[..].into(), legacy_mark, ..peer::Message::default() }
+        let old = |legacy_mark| peer::Message {
+            properties: b"\x26\0\x03\x01by\0\x02@a"[..].into(),
+            legacy_mark,
+            ..peer::Message::default()
         };
         assert_eq!(forward, Forward { messages: vec![old(u64::MAX), old(2)], ..Forward::default() });
         upgrade_forward(&mut forward);
         let second = &forward.messages[1];
         assert!(forward.is_backlog && second.importance() == Importance::Mqtt3);
-        assert!(message_of("t", None, &second.properties, &[]).is_some_and(|it| it.tenant() == "a" && it.properties().is_empty()));
+        assert!(
+            message_of("t", None, &second.properties, &[])
+                .is_some_and(|it| it.tenant() == "a" && it.properties().is_empty())
+        );
     }
 }

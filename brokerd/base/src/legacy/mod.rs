@@ -26,7 +26,11 @@ pub fn check_release(release: &str) -> Result<(), String> {
 /// The form in which two nodes with these releases speak. Every node reads both, so an unknown release gets the former.
 #[must_use]
 pub fn form_between(one: &str, other: &str) -> Form {
-    if [one, other].iter().all(|release| is_at_least(release, FIRST_WITH_TYPED_FORM)) { Form::Typed } else { Form::Legacy }
+    if [one, other].iter().all(|release| is_at_least(release, FIRST_WITH_TYPED_FORM)) {
+        Form::Typed
+    } else {
+        Form::Legacy
+    }
 }
 
 /// The form of the records that a node wants in answer to this request.

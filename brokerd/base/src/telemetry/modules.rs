@@ -91,8 +91,8 @@ mod tests {
         let mut paths = ["cluster", "connectors", "handoff", "http"].map(|name| format!("brokerd_{name}")).to_vec();
         for (of, text) in CRATE_ROOT_SOURCES {
             let declared = text.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
-            let logging =
-                declared.filter(|module| !matches!(*module, "cli" | "defaults" | "legacy" | "metrics" | "time" | "trace"));
+            let logging = declared
+                .filter(|module| !matches!(*module, "cli" | "defaults" | "legacy" | "metrics" | "time" | "trace"));
             paths.extend(logging.map(|module| format!("{of}::{module}")));
         }
         for path in paths {

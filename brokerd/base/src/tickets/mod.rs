@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::metrics::Counter;
+use aws_lc_rs::digest::{SHA256, digest};
 use parking_lot::{Mutex, RwLock};
 use platform::watch;
-use aws_lc_rs::digest::{SHA256, digest};
 use rustls::server::ProducesTickets;
 use tokio::time::Instant;
 

@@ -47,7 +47,7 @@ pub(super) fn wall() -> Duration {
 }
 
 /// Records the time of another node, in microseconds since 1970. A time that is ahead by more than `skew` is ignored.
-pub fn record_peer_time(time: u64, skew: Duration) {
+pub(crate) fn record_peer_time(time: u64, skew: Duration) {
     if simulation::is_active() {
         return; // nobody sets a simulated clock
     }
@@ -68,7 +68,7 @@ pub fn disputed_offset() -> Option<i64> {
 
 /// How far the machine's clock was last set back.
 #[must_use]
-pub fn set_back_by() -> Duration {
+pub(crate) fn set_back_by() -> Duration {
     Duration::from_micros(CLOCK.set_back.load(Ordering::Relaxed))
 }
 

@@ -6,7 +6,7 @@ use platform::hash::HashMap;
 
 use super::sparkplug_samples::{SparkplugSample, SparkplugSamples};
 
-pub const MAX_WATCHES: usize = 8;
+pub(crate) const MAX_WATCHES: usize = 8;
 /// Longer payloads are cut.
 pub const MAX_PAYLOAD: usize = 2048;
 /// Limits for the topics between two reads, and for the bytes of each.

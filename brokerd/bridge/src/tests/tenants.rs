@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mqtt::{Metadata, PacketId, Time};
 use mqtt::bridge_topic::BridgeTopic;
+use mqtt::{Metadata, PacketId, Time};
 
 use super::local::LOCAL_TERMS;
 use super::{Random, message, number_of};

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::peer::Call;
-use proto::claims::batch::Kind;
-use proto::claims::{Batch, self as pb, reply};
 use brokerd_base::registry::batch::{self, MAX_SESSIONS, Moved};
 use brokerd_base::registry::{Boxed, Deletion, Epoch, Fetch, Fetched, Owned};
 use prost::Message;
+use proto::claims::batch::Kind;
+use proto::claims::{self as pb, Batch, reply};
+use proto::peer::Call;
 use tokio::time::Instant;
 
-use crate::AskError;
 use super::wire::{check_page, owned_from_wire, owned_to_wire};
 use super::{Claims, fetching};
+use crate::AskError;
 
 /// The timeouts of a whole move and of one step. A failover may have to wait for a step.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -21,15 +21,11 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Limits the size of a response. Sessions may have grown since their offer, and those that do not fit are not moved.
 const MAX_BYTES: usize = 6 << 20;
 
-
-
 fn new_batch(kind: Kind, sessions: Vec<Owned>) -> Batch {
     Batch { kind: kind.into(), sessions: owned_to_wire(sessions), ..Batch::default() }
 }
 
-
 impl Claims {
-
     /// The error is [`Moved::No`] if the node has refused the request.
     async fn send_batch(&self, node: &str, request: Batch, timeout: Duration) -> Result<Batch, Moved> {
         let counts = (request.sessions.len(), request.fetches.len());

@@ -183,7 +183,6 @@ pub(super) fn encode_page(fetched: Fetched) -> reply::What {
             marks: page.marks.into_iter().map(encode_message_id).collect(),
             epoch: page.epoch.0,
             unfetched: page.unfetched.map(|Unfetched { node, after }| pb::Unfetched { node, after }),
-            ..pb::Page::default()
         },
     };
     reply::What::Page(page)

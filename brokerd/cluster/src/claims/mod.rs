@@ -37,8 +37,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use prost::Message;
-use proto::peer::Call;
 use brokerd_base::LogLimit;
 use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::registry::{
@@ -48,7 +46,9 @@ use brokerd_base::registry::{
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message;
 use proto::claims::{self as pb, Done, Refused, reply, request};
+use proto::peer::Call;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -246,19 +246,7 @@ impl Claims {
         }
     }
 
-    /// Records that the other nodes were unreachable. They may have granted themselves client ids meanwhile.
-    pub fn note_silence(&self) {
-        let mut engine = self.engine.lock();
-        let others: Vec<String> = engine.others().map(str::to_owned).collect();
-        others.iter().for_each(|node| engine.record_silence(node));
-    }
-
-    /// The former name of [`Self::note_silence`].
-    pub fn has_missed(&self) {
-        self.note_silence();
-    }
-
-    /// Like [`Self::note_silence`], for one node.
+    /// Records that a node was unreachable. It may have granted itself client ids meanwhile.
     pub(crate) fn record_silence_of(&self, node: &str) {
         self.engine.lock().record_silence(node);
     }
@@ -280,12 +268,6 @@ impl Claims {
     #[must_use]
     pub fn successor(&self, client_id: &str) -> String {
         self.engine.lock().view().registrar(client_id).to_owned()
-    }
-
-    /// The former name of [`Self::successor`].
-    #[must_use]
-    pub fn heir(&self, client_id: &str) -> String {
-        self.successor(client_id)
     }
 
     /// Whether this node must start the session of a cluster-wide client. This is true on exactly one node, and only if
@@ -337,7 +319,9 @@ impl Claims {
         let claims = self.this.upgrade()?;
         match call {
             Call::Claims(request) => Some(claims.handle(from, request).await),
-            Call::SessionBatch(batch) => Box::pin(claims.on_batch(from, batch)).await.map(|it| it.encode_to_vec().into()),
+            Call::SessionBatch(batch) => {
+                Box::pin(claims.on_batch(from, batch)).await.map(|it| it.encode_to_vec().into())
+            }
             Call::Wills(request) => Box::pin(claims.on_executor_request(request)).await,
             Call::SharedBarrier(nodes) => Box::pin(claims.on_shared_barrier(nodes)).await,
             _ => None,

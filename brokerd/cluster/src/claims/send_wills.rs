@@ -187,7 +187,7 @@ impl Claims {
     }
 
     /// Drops the wills held for other nodes after this node has left. Their own cluster sends them.
-    pub fn forget_wills(&self) {
+    pub(crate) fn forget_wills(&self) {
         let mut engine = self.engine.lock();
         engine.wills.clear();
         engine.is_departing = false;

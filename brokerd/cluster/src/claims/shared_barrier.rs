@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
-use proto::claims::Nodes;
 use brokerd_base::registry::ClusterRegistry;
 use brokerd_base::router::PeerSet;
 use bytes::Bytes;
 use prost::Message;
+use proto::claims::Nodes;
+use proto::peer::Call;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -29,9 +29,6 @@ pub(super) type LaggingNodes = BTreeMap<String, Instant>;
 
 /// The moves that wait for the next shared barrier, by their old nodes. A dropped sender means failure.
 pub(super) type WaitingMoves = BTreeMap<String, Vec<oneshot::Sender<()>>>;
-
-
-
 
 impl Claims {
     pub(super) async fn await_barrier(self: Arc<Self>, node: String) -> bool {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
-use proto::claims::will_request::Question;
-use proto::claims::{WillRequest, WillHandover, Entrust};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::LastWill;
 use bytes::Bytes;
+use proto::claims::will_request::Question;
+use proto::claims::{Entrust, WillHandover, WillRequest};
+use proto::peer::Call;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::view::View;
@@ -25,8 +25,6 @@ const NO: &[u8] = &[0];
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replaced executor learns of no withdrawals, so it must not keep its wills for long.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-
-
 
 /// A [`WillHandover`] whose changes are there.
 #[derive(Clone, Default)]
@@ -57,7 +55,6 @@ impl Handover {
         parts
     }
 }
-
 
 impl Claims {
     /// Copies the wills that this node holds to their next executors. Later changes follow them. Call this before a stop.
@@ -143,9 +140,10 @@ impl Claims {
 
     pub(super) async fn on_executor_request(&self, request: WillRequest) -> Option<Bytes> {
         let is_done = match request.question {
-            Some(Question::Take(WillHandover { owner, changes, are_due, departing })) => {
- self.on_handover(Handover { owner, changes: changes.unwrap_or_default(), are_due, departing }).await.is_ok()
-}
+            Some(Question::Take(WillHandover { owner, changes, are_due, departing })) => self
+                .on_handover(Handover { owner, changes: changes.unwrap_or_default(), are_due, departing })
+                .await
+                .is_ok(),
             Some(Question::IsInSync(view)) => {
                 let engine = self.engine.lock();
                 engine.view().hash == view && engine.has_all_announcements()

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Clock, Epoch, Holder, LastWill, Owned};
@@ -13,6 +12,7 @@ use mqtt::session::Will;
 use mqtt::{MessageId, Qos, codec, topic};
 use prost::Message;
 use proto::claims::{self as pb, Refused, Reply, Request, reply, request};
+use proto::peer::Call;
 use tokio::time::{Instant, timeout_at};
 
 use super::Claims;
@@ -134,7 +134,6 @@ pub(super) fn check_entrust(pb::Entrust { wills, withdrawn, .. }: &pb::Entrust, 
     wills.iter().try_for_each(|will| clock.merge(will.epoch)).map_err(|error| format!("invalid epoch: {error}"))
 }
 
-
 fn check_id(client_id: &str) -> Result<(), String> {
     // [MQTT-1.5.3]: a string has at most 65,535 bytes.
     let fits = client_id.len() <= usize::from(u16::MAX);
@@ -201,7 +200,9 @@ pub(crate) fn decode_will(sent: pb::Will) -> Result<LastWill, String> {
     let why = |what: &str| format!("a will with {what}");
     check_id(&sent.client_id)?;
     check_id(sent.user.as_deref().unwrap_or_default())?;
-    if sent.topic.len() + sent.payload.len() + sent.properties.len() + sent.metadata.as_ref().map_or(0, Vec::len) > MAX_WILL_BYTES {
+    if sent.topic.len() + sent.payload.len() + sent.properties.len() + sent.metadata.as_ref().map_or(0, Vec::len)
+        > MAX_WILL_BYTES
+    {
         return Err(why("too many bytes"));
     }
     if !topic::valid_name(&sent.topic) || !codec::check_forwardable(&sent.properties) {

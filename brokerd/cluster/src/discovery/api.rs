@@ -79,4 +79,3 @@ pub(super) async fn read(path: &Path) -> Result<String, String> {
     text.truncate(text.trim_end().len());
     Ok(text)
 }
-

@@ -16,8 +16,8 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use super::api::{ApiError, Api};
-use super::{api, Discovery, Found, LocalNode, MAX_ADDRESSES, escape_for_log, with_timeout};
+use super::api::{Api, ApiError};
+use super::{Discovery, Found, LocalNode, MAX_ADDRESSES, api, escape_for_log, with_timeout};
 
 /// The deadline for one endpoint. The next one is tried after it.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,7 +90,8 @@ impl Etcd {
             base: &self.settings.endpoints[at],
             ca_file: self.settings.ca_file.as_deref(),
             own: self.settings.own.as_ref(),
-authorization: token.as_deref() };
+            authorization: token.as_deref(),
+        };
         api.call(path, Some(body)).await.map_err(|ApiError { status, why }| {
             let wants_certificate = || status.is_none() && why.contains("client certificate");
             if status == Some(StatusCode::NOT_FOUND) {

@@ -15,8 +15,8 @@ use brokerd_config as config;
 use hyper::StatusCode;
 use serde_json::Value;
 
-use super::api::{ApiError, Api};
-use super::{api, DEADLINE, Discovery, Found, MAX_ADDRESSES, with_timeout};
+use super::api::{Api, ApiError};
+use super::{DEADLINE, Discovery, Found, MAX_ADDRESSES, api, with_timeout};
 
 /// Slices in one page. Each has up to a hundred endpoints.
 const SLICES_PER_PAGE: usize = 50;
@@ -74,7 +74,8 @@ impl Kubernetes {
 }
 
 async fn get(settings: &config::Kubernetes, path: &str, authorization: &str) -> Result<Value, ApiError> {
-    let api = Api { base: &settings.api, ca_file: Some(&settings.ca_file), own: None, authorization: Some(authorization) };
+    let api =
+        Api { base: &settings.api, ca_file: Some(&settings.ca_file), own: None, authorization: Some(authorization) };
     api.call(path, None).await
 }
 

@@ -164,4 +164,3 @@ async fn only_leaving_withdraws_the_address() {
     while bench.polled.recv().await.is_some() {}
     assert!(!*bench.withdrawn.lock());
 }
-

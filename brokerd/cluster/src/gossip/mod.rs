@@ -182,7 +182,7 @@ impl Gossip {
     }
 
     /// Publishes the head of this node's route table, if it has changed, at most once a second.
-    pub async fn set_head(&self, head: RouteHead) {
+    pub(crate) async fn set_head(&self, head: RouteHead) {
         self.head.send_if_modified(|published| std::mem::replace(published, head) != head);
     }
 

@@ -11,10 +11,10 @@
 
 use std::collections::VecDeque;
 
-use platform::hash::HashMap;
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::Prk;
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
+use platform::hash::HashMap;
 
 use crate::secret::{KeyId, Keys, Ring};
 

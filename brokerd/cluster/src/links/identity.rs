@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use platform::watch;
 use aws_lc_rs::hmac;
+use platform::watch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};

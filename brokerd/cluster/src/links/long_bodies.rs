@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use proto::peer::{PartRequest, LongBody, Call};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use platform::hash::HashMap;
+use proto::peer::{Call, LongBody, PartRequest};
 
 use super::frames::MAX_MESSAGES_FRAME;
 use super::requests::PendingRequests;
@@ -18,8 +18,6 @@ pub(crate) const MAX_LONG_BODY: usize = MAX_MESSAGES_FRAME;
 const PART_BYTES: usize = 1 << 20;
 /// For each peer. Further requests fail like those to a silent peer.
 const MAX_OFFERS: usize = 16;
-
-
 
 #[derive(Debug)]
 struct OfferedBody {

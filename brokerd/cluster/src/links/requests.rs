@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use proto::peer::{Call, Request, Response};
 use brokerd_base::legacy::Form;
-use brokerd_base::{legacy, LogLimit};
+use brokerd_base::{LogLimit, legacy};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::hash::HashMap;
 use proto::peer::frame::Body;
+use proto::peer::{Call, Request, Response};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -20,7 +20,6 @@ use crate::AskError;
 
 /// The limit for open requests to a peer, and for requests from a peer in progress here.
 pub(crate) const MAX_IN_FLIGHT: usize = 256;
-
 
 pub(super) struct EncodedCall {
     kind: u32,
@@ -80,19 +79,12 @@ impl PendingRequests {
         is_sent
     }
 
-
-
     /// Whether a request or an answer is short enough to send. A peer closes both links on a frame that is too long,
     /// and a retry would close them again.
     pub(crate) fn fits(&self, node: &str, bytes: usize) -> bool {
         let fits = bytes <= MAX_LONG_BODY;
         if !fits && let Some(count) = self.too_long.record() {
-            tracing::error!(
-                count,
-                peer = node,
-                bytes,
-                "dropped a request or an answer that is too long for a link"
-            );
+            tracing::error!(count, peer = node, bytes, "dropped a request or an answer that is too long for a link");
         }
         fits
     }

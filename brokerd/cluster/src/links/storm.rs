@@ -4,12 +4,11 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use parking_lot::Mutex;
+use proto::peer::Call;
 use proto::peer::frame::Body;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-
 
 /// A storm lasts this long after its last sign.
 const AFTERMATH: Duration = Duration::from_millis(200);

@@ -344,7 +344,10 @@ mod tests {
 
     #[test]
     fn only_accepted_messages_are_parked_within_the_limit() {
-        let of_kind = |(token, kind)| Outbound { ticket: Some(Ticket { worker: 0, token, kind }), ..outbound(token, Qos::AtLeastOnce) };
+        let of_kind = |(token, kind)| Outbound {
+            ticket: Some(Ticket { worker: 0, token, kind }),
+            ..outbound(token, Qos::AtLeastOnce)
+        };
         let kinds = [(1, TicketKind::Refusable), (2, TicketKind::Accepted), (3, TicketKind::Accepted)];
         let mut queue = Queue::new(1);
         queue.push(&mut kinds.map(of_kind).into());

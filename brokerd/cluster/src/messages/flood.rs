@@ -26,11 +26,9 @@ impl FloodState {
         self.id_cell(slot).store(node_id(name), Ordering::Release);
     }
 
-
     pub(crate) fn id(&self, slot: PeerSlot) -> u64 {
         self.id_cell(slot).load(Ordering::Acquire)
     }
-
 
     /// Records whether messages wait for a peer whose link has not been woken. Returns the previous value.
     pub(crate) fn set_batched(&self, slot: PeerSlot, is_so: bool) -> bool {

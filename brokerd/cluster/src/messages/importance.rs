@@ -3,11 +3,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use proto::peer::Importance;
 use brokerd_base::router::{Outbound, TicketKind};
 use proto::peer;
-
-
+use proto::peer::Importance;
 
 #[inline]
 pub(crate) fn of(outbound: &Outbound) -> Importance {

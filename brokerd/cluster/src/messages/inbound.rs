@@ -30,8 +30,14 @@ pub(crate) enum BadMessage {
 
 /// Encodes messages for a frame. Copies their bytes once, into a shared allocation. Does not list flooded peers.
 pub(crate) fn encode(messages: &[Outbound], now: Time) -> Vec<peer::Message> {
-    let parts =
-        |message: &SharedMessage| [message.topic_bytes().len(), message.encoded_metadata().len(), message.properties().len(), message.payload().len()];
+    let parts = |message: &SharedMessage| {
+        [
+            message.topic_bytes().len(),
+            message.encoded_metadata().len(),
+            message.properties().len(),
+            message.payload().len(),
+        ]
+    };
     let mut arena = BytesMut::with_capacity(messages.iter().flat_map(|outbound| parts(&outbound.message)).sum());
     for Outbound { message, .. } in messages {
         arena.extend_from_slice(message.topic_bytes());

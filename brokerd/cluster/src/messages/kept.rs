@@ -69,17 +69,6 @@ impl Queue {
         frames.into_iter().for_each(|frame| self.kept.add_unstored(frame, None));
     }
 
-    /// Drops the newest frames beyond `limit` bytes. Returns the number of their messages.
-    pub(crate) fn limit_unstored(&mut self, limit: usize) -> u64 {
-        let before = self.unstored_count();
-        let mut bytes = 0;
-        self.kept.unstored.retain(|one| {
-            bytes += one.frame.bytes;
-            bytes <= limit
-        });
-        (before - self.unstored_count()) as u64
-    }
-
     /// Keeps messages that this generation of the peer has got in another way.
     pub(crate) fn adopt_unstored(&mut self, messages: Vec<Outbound>, generation: u64) {
         let bytes = messages.iter().map(cost).sum();

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use proto::peer::Importance;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{Outbound, Outcome, TicketKind};
 use mqtt::Qos;
+use proto::peer::Importance;
 use proto::peer::forward_refused::Why;
 
-use super::kept::is_unrepeatable;
 use super::importance;
+use super::kept::is_unrepeatable;
 use super::queue::{AckOutcome, SentFrame, cost, is_redirected_backlog};
 
 struct Settlement<'a> {

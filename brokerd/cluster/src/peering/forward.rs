@@ -22,7 +22,7 @@ use crate::members::partitions;
 use crate::messages::away::may_be_job;
 use crate::messages::batching::SendTime;
 use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
-use crate::messages::{inbound, importance};
+use crate::messages::{importance, inbound};
 use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
@@ -269,7 +269,6 @@ impl Forward for Core {
         let synced = up.iter().filter(|slot| self.hot.is_in_sync(*slot, now));
         synced.fold(up, PeerSet::without)
     }
-
 
     fn was_suspended(&self) -> bool {
         Self::was_suspended(self)

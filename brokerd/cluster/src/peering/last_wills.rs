@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use bytes::Bytes;
+use proto::peer::Call;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

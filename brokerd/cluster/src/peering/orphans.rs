@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use proto::peer::{Call, Forward};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Outbound, Outcome, PeerSlot};
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
+use proto::peer::{Call, Forward};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::links::long_bodies::MAX_LONG_BODY;
 use super::forward::settle_tickets;
 use crate::MemberState;
+use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::members::core::Core;
 use crate::members::peer::Peer;
 use crate::messages::inbound;
@@ -284,9 +284,9 @@ impl Core {
         let mut asked = JoinSet::new();
         for peer in self.working_peers() {
             let call = call.clone();
-            asked.spawn(brokerd_base::boxed(async move {
-                peer.pending_requests.request(&peer.name, call, TIMEOUT).await
-            }));
+            asked.spawn(brokerd_base::boxed(
+                async move { peer.pending_requests.request(&peer.name, call, TIMEOUT).await },
+            ));
         }
         let mut is_kept = self.rematch_local(own.to_vec()).await;
         while let Some(answer) = asked.join_next().await {

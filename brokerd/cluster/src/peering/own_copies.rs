@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use proto::peer::{Copies, Call};
 use brokerd_base::router::Outbound;
 use bytes::Bytes;
 use mqtt::MessageId;
 use prost::Message as _;
+use proto::peer::{Call, Copies};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::links::long_bodies::MAX_LONG_BODY;
 use super::unstored::{IDS_PER_PAGE, pause_after};
+use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::members::core::Core;
 use crate::members::full_disk::{OwnMessage, Process};
 use crate::members::peer::Peer;
@@ -25,7 +25,6 @@ use crate::messages::{inbound, repeats};
 const COMMIT_TIME: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES: usize = 256 << 10;
-
 
 /// Runs until it is dropped.
 pub(super) async fn run(core: &Core) {

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::legacy::Form;
 use brokerd_base::legacy;
-use proto::peer::{LogPageRequest, Call};
+use brokerd_base::legacy::Form;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{event_order, is_sent_once};
 use brokerd_base::router::{Forward, LogEntry, LogRead, NodeTag, Outbound};
@@ -14,10 +13,11 @@ use bytes::Bytes;
 use mqtt::{MessageId, Qos, topic};
 use prost::Message;
 use proto::claims::Mark;
+use proto::peer::{Call, LogPageRequest};
 use tokio::time::{Instant, sleep};
 
-use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::claims::wire::{decode_message_id, encode_message_id};
+use crate::links::long_bodies::MAX_LONG_BODY;
 use crate::members::core::Core;
 use crate::members::partitions;
 use crate::members::peer::Peer;
@@ -32,7 +32,6 @@ const PAGE_BYTES: usize = 256 << 10;
 const PAGE_OVERHEAD: usize = 1_024;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 
 #[derive(Message)]
 struct LogPage {
@@ -142,10 +141,7 @@ fn matching_entries(
     }
     if dropped > 0 {
         core.parts.counters.add(Counter::DroppedPeerDown, dropped);
-        tracing::warn!(
-            dropped,
-            "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`"
-        );
+        tracing::warn!(dropped, "sessions that moved in a partition may miss messages beyond `cluster.offline_queue`");
     }
     Some((page, has_more.then_some(after)))
 }

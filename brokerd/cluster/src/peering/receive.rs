@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use proto::peer::{Importance, Forward};
 use brokerd_base::legacy;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{ClusterRegistry, is_delayed, is_sent_once, is_will, is_will_or_last_event};
 use brokerd_base::router::{OnDelivered, Outbound, Outcome};
 use proto::peer::forward_refused::Why;
+use proto::peer::{Forward, Importance};
 
 use crate::members::core::Core;
 use crate::members::full_disk::{OwnCopies, is_disk_full};
@@ -84,7 +84,8 @@ impl<'a> Frame<'a> {
                 Ok(_) if is_backlog && peer.repeats.lock().is_repeat(sent, generation) => {}
                 Ok(message) if is_duplicate(core, &message, sent) => {}
                 Ok(mut message) => {
-                    let is_marked = sent.importance() == Importance::Unrepeatable || sent.importance() == Importance::Mqtt3 && keeps_mqtt3;
+                    let is_marked = sent.importance() == Importance::Unrepeatable
+                        || sent.importance() == Importance::Mqtt3 && keeps_mqtt3;
                     if is_marked {
                         message.mark_unrepeatable();
                     }

@@ -3,16 +3,16 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brokerd_base::legacy::Form;
 use brokerd_base::legacy;
-use proto::peer::{Call, Request, Response};
+use brokerd_base::legacy::Form;
 use brokerd_base::registry::{Boxed, LocalSessions, Service};
 use bytes::Bytes;
+use proto::peer::{Call, Request, Response};
 use tokio::time::Instant;
 
-use crate::links::{storm, long_bodies};
 use super::retained;
 use crate::links::frames::MAX_BODY;
+use crate::links::{long_bodies, storm};
 use crate::members::core::Core;
 use crate::members::handlers::Handlers;
 use crate::members::peer::Peer;
@@ -22,7 +22,10 @@ use crate::{AskError, claims};
 /// passes, or if the answer is too long for a link. Also returns [`storm::may_wait`].
 pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, request: Request) -> (Response, bool) {
     let empty = Response { id: request.id, ..Response::default() };
-    let (refused, declined) = (|| Response { refused: true, ..empty.clone() }, || Response { refused: true, declined: true, ..empty.clone() });
+    let (refused, declined) = (
+        || Response { refused: true, ..empty.clone() },
+        || Response { refused: true, declined: true, ..empty.clone() },
+    );
     let (deadline, requests) = (Duration::from_millis(request.deadline_ms.into()), &peer.pending_requests);
     let mut decoded = legacy::decode_call(request.legacy_kind, request.body);
     if let Some((Call::Long(long), _)) = decoded {
@@ -40,11 +43,13 @@ pub(crate) async fn dispatch(handlers: Handlers, core: &Core, peer: &Peer, reque
     };
     let response = match tokio::time::timeout(deadline, work).await.map(|body| answer.encode(body)) {
         Ok(Some(body)) if body.len() <= MAX_BODY => Response { body, ..empty.clone() },
-        Ok(Some(body)) if requests.fits(&peer.name, body.len()) => requests.offers.add(0, body).map_or_else(refused, |offer| {
-            let response = Response { long: Some(offer.reference()), ..empty.clone() };
-            tokio::spawn(brokerd_base::boxed(offer.keep(deadline)));
-            legacy::downgrade_response(response, answer.form)
-        }),
+        Ok(Some(body)) if requests.fits(&peer.name, body.len()) => {
+            requests.offers.add(0, body).map_or_else(refused, |offer| {
+                let response = Response { long: Some(offer.reference()), ..empty.clone() };
+                tokio::spawn(brokerd_base::boxed(offer.keep(deadline)));
+                legacy::downgrade_response(response, answer.form)
+            })
+        }
         Ok(None) => declined(),
         Ok(Some(_)) | Err(_) => refused(),
     };
@@ -106,7 +111,6 @@ impl claims::Peers for ClaimLinks {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.is_linked())
     }
-
 
     fn possible_subscribers(&self, filter: &str) -> Vec<String> {
         let Some(core) = self.0.upgrade() else { return Vec::new() };

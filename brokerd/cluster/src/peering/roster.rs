@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::peer::Call;
 use bytes::Bytes;
 use prost::Message;
+use proto::peer::Call;
 use tokio::time::{Instant, sleep};
 
 use crate::members::core::Core;
@@ -46,7 +46,6 @@ fn is_needed(core: &Core, peer: &Peer) -> bool {
         && !core.is_replicated()
         && (misses_member || core.awaits_members() || !core.missing_members().is_empty())
 }
-
 
 pub(super) fn answer(core: &Core, body: Bytes) -> Bytes {
     apply(core, body);

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::registry::Service;
 use bytes::Bytes;
+use proto::peer::Call;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

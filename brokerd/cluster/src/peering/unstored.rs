@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::metrics::Counter;
 use bytes::{Buf, BufMut, Bytes};
 use mqtt::MessageId;
+use proto::peer::Call;
 use tokio::time::Instant;
 
 use crate::members::core::Core;
@@ -70,14 +70,16 @@ async fn forget_finished(core: &Core, peer: &Peer, last: u64) {
     let (ids, _) = core.hot.with_queue(peer.slot, |queue| queue.unstored_ids());
     let mut finished = BTreeSet::new();
     for page in ids.chunks(IDS_PER_PAGE) {
-        let Ok(answer) = peer.pending_requests.request(&peer.name, Call::Unwritten(encode_ids(page)), TIMEOUT).await else { break };
+        let Ok(answer) = peer.pending_requests.request(&peer.name, Call::Unwritten(encode_ids(page)), TIMEOUT).await
+        else {
+            break;
+        };
         finished.extend(page.iter().zip(answer).filter(|(_, byte)| *byte == 0).map(|(id, _)| *id));
     }
     if !finished.is_empty() {
         core.hot.with_queue(peer.slot, |queue| queue.forget_unstored(last, |id| finished.contains(&id)));
     }
 }
-
 
 /// One byte for each id: 0 if a restart would no longer lose that message. An empty answer confirms nothing.
 pub(super) async fn answer_unwritten(core: &Core, peer: &Peer, body: &[u8]) -> Option<Bytes> {

@@ -16,7 +16,6 @@ use crate::messages::replica;
 use crate::{Contact, Departure, Process, RequestHandler};
 
 impl Cluster {
-
     pub fn answer_handoff_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().handoff = Some(answer);
     }

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
-
-use crate::peering::{last_wills, stop_order};
 use super::Cluster;
 use crate::RequestHandler;
+use crate::peering::{last_wills, stop_order};
 
 impl Cluster {
     pub fn answer_handovers_with(&self, handler: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().handover = Some(handler);
     }
-
 
     /// Whether another node answers that it is not stopping.
     pub async fn has_running_peer(&self) -> bool {

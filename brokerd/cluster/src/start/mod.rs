@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::ClusterMode;
 use brokerd_base::alarms::Board;
 use brokerd_base::metrics::Metrics;
@@ -30,6 +29,7 @@ use brokerd_base::time::NodeClock;
 use brokerd_config as config;
 use bytes::Bytes;
 use platform::watch;
+use proto::peer::Call;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
@@ -243,12 +243,10 @@ impl Cluster {
         peer.pending_requests.request(node, call, deadline).await
     }
 
-
     /// Sets the handler for requests from other nodes' management APIs.
     pub fn answer_with(&self, answer: Arc<dyn RequestHandler>) {
         self.shared.core.handlers.write().admin = Some(answer);
     }
-
 
     /// Sets the handler for requests about the replicated tables.
     pub fn answer_tables_with(&self, answer: Arc<dyn RequestHandler>) {
@@ -259,13 +257,6 @@ impl Cluster {
     #[must_use]
     pub fn hears(&self, node: &str) -> bool {
         self.shared.core.peer(node).is_some_and(|peer| peer.is_linked())
-    }
-
-    /// The time since the links to a node closed. Zero while they are open.
-    #[must_use]
-    pub fn lost_for(&self, node: &str) -> Duration {
-        let since = self.shared.core.peer(node).and_then(|peer| peer.status.lock().unlinked_since);
-        since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Whether a node's process has ended. It may be starting again.
@@ -317,9 +308,6 @@ impl Cluster {
         identity.set_ring(ring);
         Ok(ids)
     }
-
-    /// Does nothing: a node accepts every message that a peer has accepted.
-    pub fn raise_max_packet_size(&self, _bytes: u32) {}
 
     /// Why this node must not serve clients: the cluster that it should join refuses it.
     #[must_use]

@@ -29,7 +29,6 @@ impl Cluster {
         self.shared.core.local.lock().is_draining
     }
 
-
     /// Restores which members are gone. `store` gets every change, and may block. Call this right after
     /// [`Cluster::remember_members`].
     pub async fn remember_generations(&self, stored: &[u8], store: impl Fn(&[u8]) + Send + Sync + 'static) {

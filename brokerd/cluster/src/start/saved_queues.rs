@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use brokerd_base::router::{LogEntry, Outbound, PeerSet};
 use bytes::Bytes;
 use mqtt::{Qos, Time};
 use prost::Message as _;
 use proto::peer;
-use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use tokio::time::Instant;
 
 use super::undelivered::{ends_with_process, may_keep_sessions};

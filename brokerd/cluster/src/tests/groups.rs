@@ -91,7 +91,6 @@ async fn peer_serves_only_the_named_groups() {
     assert_eq!(got, [1, 2, 2, 3], "plain; plain and member; member; a group that the topic does not match");
 }
 
-
 #[tokio::test]
 async fn two_flooded_members_get_each_message_once() {
     let (a, b, c) = (Node::start("a").await, Node::start("b").await, Node::start("c").await);

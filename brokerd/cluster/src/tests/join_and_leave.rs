@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Boxed, Claim, Clock, ClusterRegistry, Epoch, Holder, LocalSessions, Loss, OwnedPage};
 use brokerd_base::retain::{Limits, Retained};
 use brokerd_base::router::Index;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use proto::peer::Call;
 
 use super::super::{AskError, Cluster, Inputs, JoinError, MemberState, RequestHandler, RetainedParts};
 use super::node::{MockMailboxes, SECRET, settings};

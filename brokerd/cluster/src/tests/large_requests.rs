@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::registry::Boxed;
 use bytes::Bytes;
+use proto::peer::Call;
 
-use crate::links::long_bodies::MAX_LONG_BODY;
 use super::super::{AskError, RequestHandler};
 use super::node::{Node, connect};
 use crate::links::frames::MAX_BODY;
+use crate::links::long_bodies::MAX_LONG_BODY;
 
 /// The answer is this many bytes longer than the request.
 struct PaddingHandler(usize);

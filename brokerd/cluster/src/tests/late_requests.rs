@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use proto::peer::{Call, Link, Probe, Request};
 use brokerd_base::registry::Boxed;
 use bytes::Bytes;
 use proto::peer::frame::Body;
+use proto::peer::{Call, Link, Probe, Request};
 
 use super::super::RequestHandler;
 use super::node::Node;

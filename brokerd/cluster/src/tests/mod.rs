@@ -9,6 +9,7 @@ mod late_requests;
 mod links;
 mod messages;
 mod node;
+mod releases;
 mod repair;
 mod retained;
 mod sealed;

@@ -140,6 +140,7 @@ pub(super) struct Node {
 pub(super) struct NodeOptions {
     pub(super) secret: &'static str,
     pub(super) cluster: &'static str,
+    pub(super) release: &'static str,
     pub(super) generation: u64,
     pub(super) has_seeds: bool,
     pub(super) settings: fn(&mut config::Cluster),
@@ -155,6 +156,7 @@ impl Default for NodeOptions {
         Self {
             secret: SECRET,
             cluster: "c",
+            release: env!("CARGO_PKG_VERSION"),
             generation: 1,
             has_seeds: false,
             settings: |_| (),
@@ -211,7 +213,7 @@ impl Node {
             identity: Identity::new(name, plan.cluster, Ring::derive(plan.secret, [], plan.cluster)).unwrap(),
             clock: Arc::new(Clock::new(0, settings.max_clock_skew)),
             settings,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: plan.release.to_owned(),
             time: brokerd_base::time::NodeClock::start(),
             index: Arc::new(Index::default()),
             mailboxes: mock.clone(),
@@ -266,7 +268,7 @@ impl Node {
             state: own.state,
             protocol: versions::PROTOCOL,
             secrets: self.core.parts.identity.ring().to_string(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: self.core.parts.version.clone(),
             head: RouteHead { generation: own.generation, version: head.version, hash: head.hash },
             alive: true,
         }

@@ -151,8 +151,11 @@ fn read_storable(r: &mut Reader, config: &mut crate::Config) {
 /// The rows of `conf show` for one unit.
 #[must_use]
 pub fn settings_of(unit: &str, value: &Json) -> Vec<Setting> {
-    let row =
-        |(key, entry): (String, Entry)| Setting { value: redacted(&key, &entry), source: Source::Stored.to_string(), key };
+    let row = |(key, entry): (String, Entry)| Setting {
+        value: redacted(&key, &entry),
+        source: Source::Stored.to_string(),
+        key,
+    };
     let entries = entries_of(unit, value).unwrap_or_default().into_iter();
     entries.filter(|(_, entry)| entry.value != Value::EmptyTable).map(row).collect()
 }

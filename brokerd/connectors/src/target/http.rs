@@ -15,8 +15,8 @@ use hyper::header::RETRY_AFTER;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use rules::Format;
 
-use super::http_connection::HttpConnection;
 use super::credentials::{headers, password};
+use super::http_connection::HttpConnection;
 use super::progress::Meter;
 use super::{Progress, head, open_stream};
 

@@ -28,7 +28,9 @@ pub(super) struct HttpConnection {
 }
 
 impl HttpConnection {
-    pub(super) async fn from_stream(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> hyper::Result<Self> {
+    pub(super) async fn from_stream(
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> hyper::Result<Self> {
         let ((sender, driver), mut tasks) = (http1::handshake(TokioIo::new(stream)).await?, JoinSet::new());
         tasks.spawn(brokerd_base::boxed(async move { drop(driver.await) })); // the request reports an error
         Ok(Self { sender, tasks, opened: Instant::now(), answered: Instant::now() })

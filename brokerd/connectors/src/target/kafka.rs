@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Failure, Kind};
-use brokerd_base::{http_client, escape_for_log};
+use brokerd_base::{escape_for_log, http_client};
 use brokerd_config::{Bridge, Sasl, Target};
 use parking_lot::Mutex;
 use rdkafka::config::RDKafkaLogLevel;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use bridge::{Envelope, Failure, Kind, Outgoing, uuid};
-use mqtt::{Message, Publisher};
 use mqtt::codec::{Property, properties};
+use mqtt::{Message, Publisher};
 use rules::{Publication, Request, Shape};
 use serde::{Serialize, Serializer};
 

@@ -1,16 +1,16 @@
 //! Opens the layers of a connection: TCP, the tunnel of a proxy, TLS and WebSocket.
 
-use std::time::Duration;
-use std::net::SocketAddr;
 use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use tokio::task::JoinSet;
-use tokio::net::{TcpStream, lookup_host};
 use bridge::Failure;
 use brokerd_config::{Bridge, BridgeAddress};
 use platform::tcp::WatchedStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::task::JoinSet;
 
 use super::credentials::{AGENT_NAME, header_map};
 use super::{head, tls, websocket};
@@ -118,5 +118,4 @@ mod tests {
         assert_eq!(connecting.await.unwrap().unwrap().peer_addr().unwrap(), open);
         assert_eq!(connect_first(vec![closed]).await.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     }
-
 }

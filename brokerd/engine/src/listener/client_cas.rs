@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use files::pem::Facts;
 use aws_lc_rs::digest::{SHA256, digest};
+use files::pem::Facts;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 

@@ -220,7 +220,7 @@ impl Listener {
     }
     /// Whether its clients are the bridges of this broker. They need no login.
     #[must_use]
-    pub const fn is_of_bridges(&self) -> bool {
+    pub(crate) const fn is_of_bridges(&self) -> bool {
         self.is_for_bridges
     }
     #[must_use]
@@ -301,7 +301,7 @@ impl Connected {
         Self { ip: peer.ip(), port: peer.port(), listener, stop_count, has_sent_no_id: false }
     }
     /// Adopts the current configuration of the listener, after a reload.
-    pub fn follow_reload(&mut self) {
+    pub(crate) fn follow_reload(&mut self) {
         self.listener = self.listener.latest();
     }
     /// The client's address. Behind a load balancer, this is the address from the PROXY protocol. Clients of a Unix
@@ -311,7 +311,7 @@ impl Connected {
         SocketAddr::new(self.ip, self.port)
     }
     /// Replaces the address with that from the header of a trusted proxy.
-    pub const fn set_peer(&mut self, peer: SocketAddr) {
+    pub(crate) const fn set_peer(&mut self, peer: SocketAddr) {
         (self.ip, self.port) = (peer.ip(), peer.port());
     }
     #[must_use]
@@ -355,7 +355,7 @@ impl Connected {
         self.listener.shared.stop_count.load(Ordering::Acquire) != self.stop_count
     }
     #[must_use]
-    pub fn cutting(&self) -> CancellationToken {
+    pub(crate) fn cutting(&self) -> CancellationToken {
         let cutting = self.listener.shared.stop_token.lock().clone();
         if !self.is_cut_off() {
             return cutting;

@@ -113,17 +113,17 @@ impl Transport {
     }
 
     /// Reports the connection to its worker once the kernel can take more data.
-    pub fn tell_when_writable(&self, registry: &Registry, number: u32) -> io::Result<()> {
+    pub(crate) fn tell_when_writable(&self, registry: &Registry, number: u32) -> io::Result<()> {
         self.socket().watch_writable(registry, number)
     }
 
     /// Limits unsent data in the kernel, so that slow progress on a large message is visible.
-    pub fn hold_little(&self) {
+    pub(crate) fn hold_little(&self) {
         self.socket().limit_unsent();
     }
 
     /// Reverts [`Self::name`]: tasks can wait for the connection again.
-    pub fn unname(&mut self) -> io::Result<()> {
+    pub(crate) fn unname(&mut self) -> io::Result<()> {
         self.socket_mut().release_worker_token()
     }
 
@@ -147,12 +147,12 @@ impl Transport {
         Ok(self.layered(|layers| layers.tls = Some(Box::new(tls))))
     }
 
-    pub fn is_handshaking(&self) -> bool {
+    pub(crate) fn is_handshaking(&self) -> bool {
         self.with_tls(Tls::is_handshaking).unwrap_or(false)
     }
 
     /// Whether the client has sent any TLS data. A socket may be reported as readable before that.
-    pub fn has_begun_handshake(&self) -> bool {
+    pub(crate) fn has_begun_handshake(&self) -> bool {
         self.with_tls(Tls::has_received_data).unwrap_or(false)
     }
 
@@ -184,7 +184,7 @@ impl Transport {
     ///
     /// # Errors
     /// The client disconnected, or the handshake failed. The client gets an alert if TLS defines one.
-    pub fn shake_hands(&self) -> io::Result<()> {
+    pub(crate) fn shake_hands(&self) -> io::Result<()> {
         match self.try_read(&mut []) {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
             _ => Ok(()),
@@ -289,7 +289,7 @@ impl Transport {
     }
 
     /// Ready if the closing socket has more input, or has ended.
-    pub fn poll_socket_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_socket_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         self.socket().poll_read_ready(cx)
     }
 
@@ -299,26 +299,26 @@ impl Transport {
     }
 
     /// Whether a layer holds input, which epoll does not report.
-    pub fn has_input(&self) -> bool {
+    pub(crate) fn has_input(&self) -> bool {
         match &self.0 {
             Kind::Plain(_) => false,
             Kind::Layered(layered) => layered.layers.lock().has_input(),
         }
     }
 
-    pub fn poll_read_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_read_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         if self.has_input() { Poll::Ready(Ok(())) } else { self.socket().poll_read_ready(cx) }
     }
 
-    pub fn poll_write_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_write_ready(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         self.socket().poll_write_ready(cx)
     }
 
-    pub fn has_unread(&self) -> bool {
+    pub(crate) fn has_unread(&self) -> bool {
         self.socket().has_unread()
     }
 
-    pub fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         self.socket().is_closed_by_peer()
     }
 
@@ -342,7 +342,7 @@ impl Transport {
     }
 
     /// Like [`Self::read`], but calls `note` with [`Self::held`] after each read that brought no data for the reader.
-    pub async fn read_watched(&self, buffer: &mut [u8], mut note: impl FnMut(usize)) -> io::Result<usize> {
+    pub(crate) async fn read_watched(&self, buffer: &mut [u8], mut note: impl FnMut(usize)) -> io::Result<usize> {
         loop {
             self.readable().await?;
             match self.try_read(buffer) {

@@ -3,13 +3,13 @@
 mod errors;
 mod verifier;
 
-use std::path::{PathBuf, Path};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::{WantsVerifier, RootCertStore, ConfigBuilder, ClientConfig};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 
 pub use self::errors::Keys;
 use self::verifier::Verifier;

@@ -77,7 +77,6 @@ fn names_algorithm(text: &str) -> bool {
     is_bcrypt || is_of_mosquitto || PREFIXES.iter().any(|prefix| text.starts_with(prefix))
 }
 
-
 /// EMQX adds the salt before or after the password even in plain text.
 fn without_salt(text: &str, salt: &str) -> Option<String> {
     text.strip_prefix(salt).or_else(|| text.strip_suffix(salt)).filter(|rest| !rest.is_empty()).map(str::to_owned)

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use self::table::Table;
 pub use self::credential::{Credential, CredentialError};
+use self::table::Table;
 pub use self::table::has_columns;
 
 /// Why an import stops at a user for which [`User::is_demoted`] holds.

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
+use mqtt::{Message, MessageId, PacketId, Qos, Tags, Version};
 use store::legacy::Form;
 use store::{
     Body, Claim, DiskReplicas, DiskSettings, Entry, Op, ReplicaStore, Replicas, SessionHead, SessionRecord, Settings,
@@ -50,14 +50,8 @@ fn enqueue(sid: Sid, seq: u64) -> Vec<Op> {
     } else {
         Body::Inline(message)
     };
-    let entry = Entry {
-        qos: Qos::ExactlyOnce,
-        retain: false,
-        tags: Tags::default(),
-        shared: None,
-        expires_at: None,
-        body,
-    };
+    let entry =
+        Entry { qos: Qos::ExactlyOnce, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     ops.push(Op::Enqueue { sid, epoch: 1, seq, entry });
     ops
 }
@@ -75,8 +69,8 @@ fn record(client_id: &str) -> SessionRecord {
         next_seq: 51,
         first_serial: 1,
         serials: 0,
-details: store::SessionDetails::default(),
-}
+        details: store::SessionDetails::default(),
+    }
 }
 
 type Sessions = Vec<(SessionHead, Vec<Stored>)>;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqtt::{Tags, Qos};
+use mqtt::{Qos, Tags};
 use store::{
     Batch, Body, Claim, Commit, Entry, MovedMessages, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
 };

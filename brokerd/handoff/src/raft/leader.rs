@@ -26,11 +26,12 @@ impl Handoff {
         // A restarted sole voter cannot detect a stale directory. Its log must not meet a later log of the same group.
         let group = if quorum.is_restarted_sole_voter(leader) { Group::new(&next) } else { group };
         let call = Call::Submit(Box::new(ViewDecision { view: next, group }), quorum.nodes());
-        let request =
-            wire::encode_json(&Request { group: id, directory: leader.directory, call, view: self.view() });
+        let request = wire::encode_json(&Request { group: id, directory: leader.directory, call, view: self.view() });
         let answer = match leader.name == self.name() {
             true => self.on_raft(&request).await,
-            false => self.parts.network.ask(&leader.name, proto::peer::Call::Raft(request), timeouts::REQUEST_TIMEOUT).await,
+            false => {
+                self.parts.network.ask(&leader.name, proto::peer::Call::Raft(request), timeouts::REQUEST_TIMEOUT).await
+            }
         };
         tracing::debug!(leader = leader.name, is_chosen = answer.is_some(), "submitted a view");
         serde_json::from_slice(&answer?).ok().filter(ViewDecision::is_valid)

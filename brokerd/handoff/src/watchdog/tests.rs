@@ -21,8 +21,7 @@ fn verdict(seconds: impl IntoIterator<Item = u64>, change: impl Fn(u64, &mut Vec
 
 fn lag(status: &mut Status, advances: u64, failures: u64, awaited: &[&str]) {
     status.step = Step::Flush;
-    status.progress =
-        ProgressReport { advances, failures, awaited: awaited.iter().map(|&it| it.into()).collect() };
+    status.progress = ProgressReport { advances, failures, awaited: awaited.iter().map(|&it| it.into()).collect() };
 }
 
 #[test]

@@ -106,12 +106,7 @@ async fn page(
     after: &str,
     with_versions: bool,
 ) -> Result<QueryUnits, ApiError> {
-    let asked = QueryUnitPage {
-        section: section.to_owned(),
-        after: after.to_owned(),
-        with_versions,
-        ..QueryUnitPage::default()
-    };
+    let asked = QueryUnitPage { section: section.to_owned(), after: after.to_owned(), with_versions };
     match ask(node, call, Question::Units(asked)).await? {
         Reply::Units(mut units) => {
             if !is_administrator(call) {

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use files::users::{CredentialError, Credential, User};
+use files::users::{Credential, CredentialError, User};
 use proto::admin::node_answer::Answer as Reply;
 use proto::admin::node_question::Question;
 use proto::admin::{IdentitiesImported, IdentityImport, ImportedIdentity};
@@ -19,7 +19,6 @@ mod file;
 
 /// Limit for the users in a request. A plain password takes about 25 ms.
 const MAX_USERS: usize = 1000;
-
 
 /// What the caller says about the passwords.
 struct PasswordType<'a> {

@@ -83,7 +83,6 @@ fn parse_search(call: &Call) -> Result<QueryHistorySearch, ApiError> {
             }
         },
         limit: call.parse_param("limit", LIMIT_HINT)?.unwrap_or(100),
-        ..QueryHistorySearch::default()
     };
     if !(1..=1000).contains(&search.limit) {
         return Err(ApiError::bad_param(format!("`limit` must be {LIMIT_HINT}, not `{}`", search.limit)));

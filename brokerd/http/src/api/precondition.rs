@@ -74,12 +74,8 @@ pub(super) async fn send(
 ) -> Result<Option<Reply>, ApiError> {
     let Some(Precondition { resource, etag }) = precondition else { return node.command_here(order).await };
     let requested = AccessChange::requested(&order);
-    let change = QueryConditionalChange {
-        resource: Some(resource),
-        etag,
-        order: Some(NodeQuestion { question: Some(order) }),
-        ..QueryConditionalChange::default()
-    };
+    let change =
+        QueryConditionalChange { resource: Some(resource), etag, order: Some(NodeQuestion { question: Some(order) }) };
     let answer =
         node.asker.change_conditionally(change).await.map_err(|why| ApiError::unavailable("NODE_DOWN", why))?;
     match answer.ok_or_else(outdated)?.answer {

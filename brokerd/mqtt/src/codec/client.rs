@@ -107,11 +107,6 @@ pub fn subscribe(out: &mut Vec<u8>, version: Version, id: PacketId, filters: &[(
     put_subscribe(out, version, id, filters, (RetainHandling::IfNew, 0))
 }
 
-/// Like [`subscribe`] in 5.0, with a Subscription Identifier.
-pub fn subscribe_as(out: &mut Vec<u8>, subscription: u8, id: PacketId, filters: &[(&str, Qos)]) -> bool {
-    put_subscribe(out, Version::V5, id, filters, (RetainHandling::IfNew, subscription.max(1).into()))
-}
-
 /// Like [`subscribe`] for one filter, with all options.
 pub fn subscribe_one(out: &mut Vec<u8>, version: Version, id: PacketId, one: &SubscribeOut<'_>) -> bool {
     put_subscribe(out, version, id, &[(one.filter, one.qos)], (one.retained, one.identifier))

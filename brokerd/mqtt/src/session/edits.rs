@@ -1,6 +1,5 @@
 //! Lists and changes the messages of a session from outside the protocol: for operators, and for a store that refuses them.
 
-
 use super::entry::Entry;
 use super::queue::Queue;
 use super::queue_bound::record_removal;

@@ -41,12 +41,12 @@ use std::sync::Arc;
 
 use crate::{Message, PacketId, ReasonCode, Time, Version, codec};
 
-pub use end_cause::EndCause;
 pub use authentication::{Authentication, Verdict};
 pub use capabilities::Capabilities;
 pub use connection::Connection;
 pub use drops::{DropReason, Dropped};
 pub use edits::Listed;
+pub use end_cause::EndCause;
 pub use filter_batch::FilterBatch;
 pub use history::{HistoryQueue, Recorded};
 pub use journal::Change;
@@ -162,7 +162,8 @@ impl Session {
         self.version = negotiated.version;
         self.expiry = negotiated.session_expiry;
         self.will = negotiated.will.take().map(Box::new);
-        self.connection.insert(Box::new(Connection::new(negotiated, now))).gets_bridge_header = limits.gets_bridge_header;
+        self.connection.insert(Box::new(Connection::new(negotiated, now))).gets_bridge_header =
+            limits.gets_bridge_header;
         self.subscriptions.pending_subacks = 0;
         self.allow_control_characters(limits.forward_control_characters);
         self.inbound.attach();

@@ -3,7 +3,6 @@
 
 use std::num::NonZeroU32;
 
-use crate::{Tags, Message, MessageId, PacketId, Qos, ReasonCode, Time};
 use super::connection::Connection;
 use super::entry::Entry;
 use super::journal::Change;
@@ -17,6 +16,7 @@ use crate::codec::{Recipient, Violation};
 use crate::message::SharedMessage;
 use crate::packet::AckKind;
 use crate::session::Priorities;
+use crate::{Message, MessageId, PacketId, Qos, ReasonCode, Tags, Time};
 
 /// A message for this client, with its delivery options.
 #[derive(Clone, Debug)]

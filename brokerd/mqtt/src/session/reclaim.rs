@@ -29,22 +29,6 @@ impl Session {
         self.reclaim_where(serial, in_flight, |_| Reclaim::Take, out)
     }
 
-    /// Like [`Self::reclaim`] with `in_flight`, but stops at `most` messages, or once it has `bytes` bytes.
-    #[must_use]
-    pub fn reclaim_some(&mut self, serial: u32, most: usize, bytes: usize, out: &mut Outputs) -> Vec<SharedMessage> {
-        let mut count = 0;
-        let mut size = 0;
-        let decide = |message: &Message| {
-            if count >= most || size >= bytes {
-                return Reclaim::Stop;
-            }
-            count += 1;
-            size += message.heap_size();
-            Reclaim::Take
-        };
-        self.reclaim_where(serial, true, decide, out)
-    }
-
     /// Like [`Self::reclaim`], but asks `decide` about each message, in sending order.
     #[must_use]
     pub fn reclaim_where(

@@ -1,11 +1,11 @@
 //! Writes PUBLISH and acknowledgements for one client.
 
-use crate::{bridge_header, PacketId, Qos, ReasonCode, Time, Version};
 use super::aliases::{Aliases, TopicForm};
 use super::connection::Connection;
 use super::{Delivery, DropReason, LargePayload, Outputs};
 use crate::codec::{self, PublishOut, Recipient};
 use crate::packet::AckKind;
+use crate::{PacketId, Qos, ReasonCode, Time, Version, bridge_header};
 
 /// From this size on, payloads are not copied for each client. A payload of 1 MB for a thousand clients would take 1
 /// GB.

@@ -121,8 +121,8 @@ pub(super) mod tests {
             next_seq: 1,
             first_serial: 1,
             serials: 0,
-details: store::SessionDetails::default(),
-};
+            details: store::SessionDetails::default(),
+        };
         let ops = vec![Op::SaveSession { sid, epoch: 1, record: Box::new(record) }];
         store.submit(Batch { ops, done: Box::new(|result| drop(result.unwrap())) }).ok().unwrap();
         store.flush().await.unwrap();

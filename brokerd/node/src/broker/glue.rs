@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_access::auth::{Access, Loaded};
 use brokerd_admin::drain::{Drain, DrainParts, HandOver};
 use brokerd_admin::grpc::{self, LocalParts, NodeInfo, Nodes, Outside, StoredData, ThisNode};
@@ -15,6 +14,7 @@ use brokerd_engine::listener::{Listener, Listeners, State};
 use brokerd_engine::worker::{ReviewCounts, Workers};
 use brokerd_handoff::{Handoff, View};
 use bytes::Bytes;
+use proto::peer::Call;
 
 use super::checkup::Checkup;
 use super::import::Importer;

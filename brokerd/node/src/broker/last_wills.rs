@@ -5,12 +5,12 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::legacy::Form;
 use anyhow::Context;
 use brokerd_base::blocking;
 use brokerd_base::datadir::DataDir;
 use brokerd_cluster::Cluster;
 use brokerd_engine::worker::Workers;
+use store::legacy::Form;
 use store::{Delayed, Op, Store, StoreError, decode_delayed_file, encode_delayed_file};
 use tokio_util::sync::CancellationToken;
 
@@ -66,7 +66,8 @@ pub(super) fn delete(data: &DataDir) {
 
 pub(super) async fn save(data: Arc<DataDir>, rows: Vec<Delayed>) {
     let count = rows.len();
-    let write = async { anyhow::Ok(blocking(move || data.write(FILE, &encode_delayed_file(&rows, Form::Typed))).await??) };
+    let write =
+        async { anyhow::Ok(blocking(move || data.write(FILE, &encode_delayed_file(&rows, Form::Typed))).await??) };
     match tokio::time::timeout(WRITE_TIMEOUT, write).await.context("the disk does not answer").flatten() {
         Ok(()) => {
             tracing::warn!(count, "saved wills that the database lacks: start this node again, and keep its data")

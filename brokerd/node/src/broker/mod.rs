@@ -243,11 +243,6 @@ impl Broker {
         self.health.as_ref().map(Health::address)
     }
 
-    #[must_use]
-    pub fn http_address(&self) -> Option<std::net::SocketAddr> {
-        self.http.get().map(Http::address)
-    }
-
     /// The health and HTTP addresses as printed at the start, with the second address of `localhost`.
     pub(crate) fn http_addresses(&self) -> [Option<config::Listen>; 2] {
         [self.health.as_ref().map(Health::bound), self.http.get().map(Http::bound)]

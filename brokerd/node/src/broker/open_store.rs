@@ -114,8 +114,7 @@ async fn redis(_: &config::Redis, _: &Readiness) -> anyhow::Result<Arc<dyn Backe
 #[cfg(feature = "postgres")]
 async fn postgres(server: &config::SqlServer, sign: &Readiness) -> anyhow::Result<Arc<dyn Backend>> {
     let settings = sql_settings(server);
-    let opened =
-        retry_store(sign, async || store::postgres(&settings).await).await;
+    let opened = retry_store(sign, async || store::postgres(&settings).await).await;
     opened.map_err(|error| anyhow::anyhow!("persistence.postgres.address: {error}"))
 }
 

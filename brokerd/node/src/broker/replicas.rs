@@ -5,7 +5,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::datadir::{self, DataDir, Entry};
 use brokerd_base::registry::{Boxed, Candidate, LocalSessions, Replayed, Service};
 use brokerd_base::router::{Outbound, Outcome, Ticket};
@@ -20,6 +19,7 @@ use brokerd_handoff::{
 use bytes::Bytes;
 use mqtt::message::SharedMessage;
 use platform::watch;
+use proto::peer::Call;
 use store::{Delayed, DiskReplicas, DiskSettings, Op, Receipts, SessionHead};
 
 use super::NodeParts;
@@ -107,9 +107,7 @@ pub(super) async fn start(
     let settings = &config.cluster;
     let has_addresses = !settings.seeds.is_empty() || !base.data.seeds().is_empty() || !base.data.peers().is_empty();
     let searches = has_addresses || !matches!(settings.discovery, Discovery::Static);
-    let node = || {
-        Box::new(Node { workers: base.workers.clone(), cluster: cluster.clone(), data: base.data.clone() })
-    };
+    let node = || Box::new(Node { workers: base.workers.clone(), cluster: cluster.clone(), data: base.data.clone() });
     let parts = Parts {
         node: base.name.clone(),
         zone: config.node.zone.clone(),
@@ -260,7 +258,6 @@ impl Network for Node {
     fn generation(&self) -> u64 {
         self.cluster.own_generation()
     }
-
 
     fn contacts(&self) -> Vec<Contact> {
         let convert = |contact| {

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::tables;
 use super::handover::Handover;
+use super::tables;
 use brokerd_admin::drain::Drain;
 use brokerd_admin::grpc::{Admin, Asker, BridgeControl, Nodes, ThisNode};
 use brokerd_admin::health::Health;
@@ -219,14 +219,7 @@ async fn start_core(config: &Config, base: &NodeParts) -> anyhow::Result<Core> {
         tokio::spawn(boxed(handoff.clone().run(handoff_stop.clone())));
     }
     let member = cluster.clone().map(|cluster| Member::new(base, cluster, handoff.clone()));
-    Ok(Core {
-        cluster,
-        handoff,
-        member,
-        handoff_stop: handoff_stop.drop_guard(),
-        late_clock,
-        peer_queues,
-    })
+    Ok(Core { cluster, handoff, member, handoff_stop: handoff_stop.drop_guard(), late_clock, peer_queues })
 }
 
 async fn build_features(config: &Config, base: &NodeParts, endpoints: &Endpoints, core: &Core) -> Features {

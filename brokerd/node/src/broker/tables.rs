@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::identities::Ask;
-use proto::peer::Call;
 use brokerd_access::identities::{self, Identities, Peers};
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{Cluster, Member, MemberState, RequestHandler};
 use bytes::Bytes;
+use proto::identities::Ask;
+use proto::peer::Call;
 
 use super::NodeParts;
 
@@ -53,13 +53,13 @@ impl Peers for ClusterPeers {
 
     fn ask<'a>(&'a self, node: &'a str, question: Ask, timeout: Duration) -> Boxed<'a, Result<Bytes, String>> {
         let call = match self.table {
-Table::Users => Call::Users(question),
-Table::Rules => Call::Rules(question),
-Table::Settings => Call::Settings(question),
-};
-        Box::pin(async move {
-            self.cluster.ask(node, call, timeout).await.map_err(|_| "it does not answer".to_owned())
-        })
+            Table::Users => Call::Users(question),
+            Table::Rules => Call::Rules(question),
+            Table::Settings => Call::Settings(question),
+        };
+        Box::pin(
+            async move { self.cluster.ask(node, call, timeout).await.map_err(|_| "it does not answer".to_owned()) },
+        )
     }
 
     fn changed(&self) -> Boxed<'_, ()> {
@@ -88,4 +88,3 @@ impl RequestHandler for TableResponder {
         })
     }
 }
-

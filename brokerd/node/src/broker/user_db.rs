@@ -30,11 +30,6 @@ pub(super) async fn open(identities: &Identities, data_dir: &Path) -> anyhow::Re
     Ok(())
 }
 
-
-
-
-
-
 struct Reviewer(Workers);
 
 impl Review for Reviewer {

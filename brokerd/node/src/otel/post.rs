@@ -1,10 +1,10 @@
 //! Sends one report to a collector, by HTTP/1.1 or gRPC. Each report has its own connection, because they are seconds
 //! apart. Limits the time and the size of the response.
 
-use hyper::Method;
-use brokerd_base::http_client::{HttpError, HttpService, HttpRequest};
 use brokerd_base::escape_for_log;
+use brokerd_base::http_client::{HttpError, HttpRequest, HttpService};
 use brokerd_config::{Collector, Protocol};
+use hyper::Method;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::uri::PathAndQuery;
 use prost::Message;

@@ -29,8 +29,8 @@ impl ClientScope for Scope {
 
 /// The message `t/a` from `sensor`. `pump` is the client in `clientid`.
 fn run(sql: &str, actions: Value, details: Details<'_>) -> Report {
-    let message =
-        Message::new("t/a", &[], b"x").with_metadata(Metadata::of(Some(Publisher { client_id: "sensor", username: None }), ""));
+    let message = Message::new("t/a", &[], b"x")
+        .with_metadata(Metadata::of(Some(Publisher { client_id: "sensor", username: None }), ""));
     rule(sql, actions).test_with(Input::Message(&publication(&message, "pump")), details, Limits::default())
 }
 

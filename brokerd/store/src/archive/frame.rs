@@ -6,10 +6,13 @@ use std::sync::Arc;
 use mqtt::{PacketId, topic};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::legacy::Form;
 use super::{Contents, Head};
 use crate::backend::{Delayed, Retained};
-use crate::format::{DecodeError, Reader, decode_entry, decode_session, encode_entry, encode_id, encode_session, put_bytes, put_varint, decode_delayed, decode_retained, encode_delayed, encode_retained};
+use crate::format::{
+    DecodeError, Reader, decode_delayed, decode_entry, decode_retained, decode_session, encode_delayed, encode_entry,
+    encode_id, encode_retained, encode_session, put_bytes, put_varint,
+};
+use crate::legacy::Form;
 use crate::op::{Body, Entry};
 use crate::record::SessionRecord;
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-use mqtt::{Tags, Version};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
+use mqtt::{Tags, Version};
 
 use super::Contents;
 use super::export::{PartRequest, write_header};
@@ -77,8 +77,8 @@ fn ended_member(group: &str, jobs: u64) -> SessionRecord {
         next_seq: jobs + 1,
         first_serial: 0,
         serials: 1,
-details: crate::SessionDetails::default(),
-};
+        details: crate::SessionDetails::default(),
+    };
     let mut record = record.into_placeholder(0, platform::random());
     let options = SubscriptionOptions { qos: mqtt::Qos::ExactlyOnce, ..SubscriptionOptions::default() };
     record.subscriptions.push(Granted {

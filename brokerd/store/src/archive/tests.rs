@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
 use mqtt::session::Granted;
+use mqtt::{Message, MessageId, PacketId, Qos, Tags, Version};
 
 use super::*;
 use crate::{Batch, Body, Claim, Delayed, Entry, Op, Retained, SessionRecord, Settings, Sid, Stamp, Store, Stored};
@@ -46,8 +46,8 @@ fn record(client: &str) -> Box<SessionRecord> {
         next_seq: 9,
         first_serial: 0,
         serials: 1,
-details: crate::SessionDetails::default(),
-})
+        details: crate::SessionDetails::default(),
+    })
 }
 
 async fn commit_ops(store: &Store, ops: Vec<Op>) {

@@ -18,7 +18,7 @@ use std::num::NonZeroU16;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, MessageId, PacketId, Qos, Version};
+use mqtt::{Message, MessageId, PacketId, Qos, Tags, Version};
 
 use crate::backend::{Backend, Claim, Stored, Survives, Waiting};
 use crate::op::{Body, Entry, Op, Outcome};
@@ -173,8 +173,8 @@ fn record(client_id: &str) -> SessionRecord {
         next_seq: 1,
         first_serial: 11,
         serials: 2,
-details: crate::SessionDetails::default(),
-}
+        details: crate::SessionDetails::default(),
+    }
 }
 
 /// Closes and reopens the store. Returns `None` if it does not survive that.

@@ -6,7 +6,6 @@ use mqtt::message::SharedMessage;
 use mqtt::{MessageId, PacketId};
 use platform::hash::{HashMap, HashSet};
 
-use crate::legacy::Form;
 use super::admission::Admission;
 use super::engine::Engine;
 use super::index::MemIndex;
@@ -14,6 +13,7 @@ use super::keys::{self, GARBAGE, OWNER, SESSION, Table};
 use super::{Embedded, read};
 use crate::error::StoreError;
 use crate::format;
+use crate::legacy::Form;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
@@ -146,11 +146,15 @@ impl<E: Engine> Commit<'_, E> {
                 }
             }
             Op::PutDelayed(delayed) => {
-                self.put(Table::Delayed, &format::encode_id(delayed.id), |out| format::encode_delayed(delayed, Form::Typed, out));
+                self.put(Table::Delayed, &format::encode_id(delayed.id), |out| {
+                    format::encode_delayed(delayed, Form::Typed, out)
+                });
             }
             Op::DropDelayed(id) => self.engine.remove(&mut self.batch, Table::Delayed, &format::encode_id(*id)),
             Op::PutNote(note) => {
-                self.put(Table::Sessions, &format::encode_note_key(note.key()), |out| format::encode_note(note, Form::Typed, out));
+                self.put(Table::Sessions, &format::encode_note_key(note.key()), |out| {
+                    format::encode_note(note, Form::Typed, out)
+                });
             }
             Op::DropNote(key) => self.engine.remove(&mut self.batch, Table::Sessions, &format::encode_note_key(*key)),
         }

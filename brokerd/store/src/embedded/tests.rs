@@ -5,7 +5,7 @@ use super::*;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
 use crate::record::{SessionRecord, Sid};
-use mqtt::{Tags, Message, Qos};
+use mqtt::{Message, Qos, Tags};
 
 fn memory() -> Embedded<Memory> {
     let caps = Caps { name: "memory", survives: Survives::Nothing, is_shared: false, is_atomic: true };
@@ -89,8 +89,8 @@ fn saving_a_session_raises_its_epoch() {
         next_seq: 2,
         first_serial: 0,
         serials: 0,
-details: crate::SessionDetails::default(),
-};
+        details: crate::SessionDetails::default(),
+    };
     let save = |epoch| Op::SaveSession { sid, epoch, record: Box::new(record.clone()) };
     store.apply_all(&[&[enqueue(sid, 1), save(7)]], true).unwrap();
     let row = store.engine.get(Table::Sessions, &keys::tagged_key(keys::OWNER, sid)).unwrap().unwrap();

@@ -2,9 +2,9 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{VERSION, Reader, decode_delayed, encode_delayed, encode_id, put_bytes, put_version};
-use crate::legacy::Form;
+use super::{Reader, VERSION, decode_delayed, encode_delayed, encode_id, put_bytes, put_version};
 use crate::Delayed;
+use crate::legacy::Form;
 
 #[must_use]
 pub fn encode_delayed_file(rows: &[Delayed], form: Form) -> Vec<u8> {

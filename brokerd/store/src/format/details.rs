@@ -72,9 +72,13 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<SessionDetails, DecodeErro
             END => return Ok(details),
             RETAINED_CURSOR => {
                 let (serial, after) = (reader.varint_u32()?, reader.str()?);
-                details.retained_cursors.push(RetainedCursor { serial, after: (!after.is_empty()).then(|| after.into()) });
+                details
+                    .retained_cursors
+                    .push(RetainedCursor { serial, after: (!after.is_empty()).then(|| after.into()) });
             }
-            FORMER_GROUP => details.former_groups.push(Membership { serial: reader.varint_u32()?, group: reader.str()?.into() }),
+            FORMER_GROUP => {
+                details.former_groups.push(Membership { serial: reader.varint_u32()?, group: reader.str()?.into() })
+            }
             SUSPENDED => details.suspended.push(Granted { is_suspended: true, ..read_subscription(reader)? }),
             UNSENT_JOB => details.unsent_jobs.push(read_packet_id(reader)?),
             ARCHIVED_ID => details.archived_ids.push(read_packet_id(reader)?),
@@ -86,7 +90,8 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<SessionDetails, DecodeErro
             USER_STAMP => details.user_stamp = Some(reader.varint()?),
             TENANT => details.tenant = Some(reader.str()?.into()),
             TIMES => {
-                let (created_at, connected_at, disconnected_at) = (reader.varint()?, reader.varint()?, reader.varint()?);
+                let (created_at, connected_at, disconnected_at) =
+                    (reader.varint()?, reader.varint()?, reader.varint()?);
                 let end_cause = EndCause::from_number(reader.varint_u32()?);
                 details.times = Some(SessionTimes { created_at, connected_at, disconnected_at, end_cause });
             }

@@ -1,11 +1,11 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use mqtt::{Tags, Receipt, MessageId, Qos};
+use mqtt::{MessageId, Qos, Receipt, Tags};
 
-use super::message::{encode_message_as, decode_id, decode_message, encode_id};
-use crate::legacy::Form;
+use super::message::{decode_id, decode_message, encode_id, encode_message_as};
 use super::{DecodeError, Reader, put_varint};
+use crate::legacy::Form;
 use crate::op::{Body, Entry};
 
 const RETAIN: u8 = 1 << 2;
@@ -76,7 +76,8 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     for _ in 0..if has(SUB_IDS) { reader.varint()? } else { 0 } {
         ids.push(reader.varint_u32()?); // reserves no memory, and fails at the end of the record
     }
-    let tags = if has(RECEIPT) { Tags::Receipt(read_receipt(&mut reader)?.into()) } else { Tags::Subscriptions(ids.into()) };
+    let tags =
+        if has(RECEIPT) { Tags::Receipt(read_receipt(&mut reader)?.into()) } else { Tags::Subscriptions(ids.into()) };
     let qos = Qos::from_bits(flags & 0b11).ok_or(DecodeError::Malformed)?;
     let body = match named {
         Some((id, size)) => {

@@ -1,7 +1,7 @@
 use mqtt::{Message, MessageId, Qos};
 
-use crate::legacy::Form;
 use super::{DecodeError, Reader, put_bytes};
+use crate::legacy::Form;
 
 const RETAIN: u8 = 1 << 2;
 const METADATA: u8 = 1 << 3;
@@ -33,7 +33,9 @@ pub fn encode_message_as(message: &Message, form: Form, out: &mut Vec<u8>) {
 
 fn write(message: &Message, form: Form, properties: &[u8], metadata: &[u8], out: &mut Vec<u8>) {
     out.push(form.version());
-    out.push(message.qos as u8 | if message.retain { RETAIN } else { 0 } | if metadata.is_empty() { 0 } else { METADATA });
+    out.push(
+        message.qos as u8 | if message.retain { RETAIN } else { 0 } | if metadata.is_empty() { 0 } else { METADATA },
+    );
     out.extend_from_slice(&encode_id(message.id));
     put_bytes(out, message.topic_bytes());
     put_bytes(out, properties);

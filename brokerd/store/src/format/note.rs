@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use mqtt::MessageId;
 
-use crate::legacy::Form;
 use super::message::{decode_id, decode_message};
 use super::{DecodeError, Reader, VERSION, encode_id, encode_message_as, put_bytes};
+use crate::legacy::Form;
 use crate::note::{Groups, Label, Missed, Note, NoteKey, Receiver, Unsettled};
 
 /// The first byte of all keys of notes.

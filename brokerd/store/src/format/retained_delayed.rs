@@ -2,10 +2,10 @@ use std::sync::Arc;
 
 use mqtt::Message;
 
-use crate::legacy::Form;
 use super::message::{decode_id, decode_message, encode_message_as};
 use super::{DecodeError, Reader, VERSION, put_bytes, put_varint, put_version};
 use crate::backend::{Delayed, Retained};
+use crate::legacy::Form;
 use crate::record::{Stamp, UnixMillis};
 
 const EXPIRES: u8 = 1;
@@ -15,7 +15,8 @@ pub(crate) fn encode_retained(
     stamp: Stamp,
     message: Option<&Message>,
     expires_at: Option<UnixMillis>,
-    form: Form, out: &mut Vec<u8>,
+    form: Form,
+    out: &mut Vec<u8>,
 ) {
     out.push(VERSION);
     out.extend_from_slice(&stamp.to_be_bytes());

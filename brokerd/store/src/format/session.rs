@@ -2,9 +2,9 @@ use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Will};
 use mqtt::{Qos, RetainHandling, Version};
 
+use super::{DecodeError, Reader, decode_message, details, encode_message_as, put_bytes, put_varint, put_version};
 use crate::SessionDetails;
 use crate::legacy::Form;
-use super::{details, encode_message_as, DecodeError, Reader, decode_message, put_bytes, put_varint, put_version};
 use crate::record::SessionRecord;
 
 const DETACHED: u8 = 1;

@@ -3,9 +3,9 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, MessageId, Qos, RetainHandling, Version};
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::{Granted, Will};
+use mqtt::{Message, MessageId, Qos, RetainHandling, Tags, Version};
 
 use super::*;
 use crate::{Body, Entry, SessionRecord};
@@ -57,8 +57,8 @@ fn session() -> SessionRecord {
         next_seq: 400,
         first_serial: 1,
         serials: 2,
-details: crate::SessionDetails::default(),
-}
+        details: crate::SessionDetails::default(),
+    }
 }
 
 #[test]

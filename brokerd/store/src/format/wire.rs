@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::legacy::Form;
 use super::{DecodeError, VERSION};
+use crate::legacy::Form;
 
 /// Little-endian base 128: 1 byte up to 127, and 10 at most.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {

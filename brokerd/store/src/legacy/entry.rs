@@ -61,8 +61,11 @@ fn to_identifiers(receipt: Receipt) -> Box<[u32]> {
 /// `None` for the identifiers of a client.
 fn to_receipt(identifiers: &[u32]) -> Option<Receipt> {
     let (id, rest) = identifiers.split_at_checked(IDS_FOR_UUID as usize)?;
-    let joined = |parts: &[u32]| parts.iter().rev().fold(0, |value, part| value << BITS_PER_ID | u128::from(*part) & ID_DATA_MASK);
+    let joined = |parts: &[u32]| {
+        parts.iter().rev().fold(0, |value, part| value << BITS_PER_ID | u128::from(*part) & ID_DATA_MASK)
+    };
     let rest = joined(rest);
-    let receipt = Receipt { id: joined(id), at: u64::try_from(rest >> 2).ok()?, qos: Qos::from_bits((rest & 3) as u8)? };
+    let receipt =
+        Receipt { id: joined(id), at: u64::try_from(rest >> 2).ok()?, qos: Qos::from_bits((rest & 3) as u8)? };
     (receipt.id & UUID_MASK == UUID_BITS && *to_identifiers(receipt) == *identifiers).then_some(receipt)
 }

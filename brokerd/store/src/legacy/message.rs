@@ -85,7 +85,9 @@ pub(super) fn parse(value: &str) -> Metadata<'_> {
         Some(rest) => rest.split_at(rest.find(':').unwrap_or(rest.len())),
         None => (client_id.map_or("", tenant_in_client_id), rest),
     };
-    let publisher = client_id.filter(|it| !it.is_empty()).map(|client_id| Publisher { client_id, username: rest.strip_prefix(':') });
+    let publisher = client_id
+        .filter(|it| !it.is_empty())
+        .map(|client_id| Publisher { client_id, username: rest.strip_prefix(':') });
     let digits = rest.strip_prefix('#').filter(|digits| digits.len() == KEY_DIGITS);
     Metadata {
         is_rule_output: client_id.is_none() && rest == RULE_MARK,

@@ -78,8 +78,12 @@ pub(super) fn upgrade(mut record: SessionRecord) -> SessionRecord {
     let id = |number: u32| PacketId::new(number.try_into().ok()?);
     let filled = |text: String| Some(text).filter(|text| !text.is_empty());
     record.details = SessionDetails {
-        retained_cursors: list("retained").map(|(serial, after)| RetainedCursor { serial, after: filled(after) }).collect(),
-        former_groups: list("groups").filter_map(|(serial, group)| Some(Membership { group: filled(group)?.into(), serial })).collect(),
+        retained_cursors: list("retained")
+            .map(|(serial, after)| RetainedCursor { serial, after: filled(after) })
+            .collect(),
+        former_groups: list("groups")
+            .filter_map(|(serial, group)| Some(Membership { group: filled(group)?.into(), serial }))
+            .collect(),
         suspended: list("suspended").filter_map(to_suspended).collect(),
         unsent_jobs: numbers("unsent").into_iter().filter_map(id).collect(),
         archived_ids: numbers("archived").into_iter().filter_map(id).collect(),
@@ -153,12 +157,19 @@ fn to_times([created, later, millis, cause, lasted]: [u32; 5], detached_at: Opti
         return SessionTimes { created_at, ..SessionTimes::default() };
     }
     let disconnected_at = detached_at.map_or(0, |_| time(disconnected, millis / 1_000_000));
-    SessionTimes { created_at, connected_at: time(connected, millis), disconnected_at, end_cause: EndCause::from_number(cause) }
+    SessionTimes {
+        created_at,
+        connected_at: time(connected, millis),
+        disconnected_at,
+        end_cause: EndCause::from_number(cause),
+    }
 }
 
 fn from_drops(drops: Drops) -> impl Iterator<Item = Item> {
     let counts = drops.counts.map(|count| (u32::try_from(count).unwrap_or(u32::MAX), String::new()));
-    [(seconds(drops.last_at), drops.last_topic), (drops.is_topic_of_newer.into(), String::new())].into_iter().chain(counts)
+    [(seconds(drops.last_at), drops.last_topic), (drops.is_topic_of_newer.into(), String::new())]
+        .into_iter()
+        .chain(counts)
 }
 
 fn to_drops(mut items: impl Iterator<Item = Item>) -> Option<Drops> {

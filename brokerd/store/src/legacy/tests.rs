@@ -57,7 +57,14 @@ fn property_of_a_client_never_becomes_metadata() {
 }
 
 fn entry(message: Message, tags: Tags) -> Entry {
-    Entry { qos: Qos::AtLeastOnce, retain: false, tags, shared: None, expires_at: None, body: Body::Inline(message.into()) }
+    Entry {
+        qos: Qos::AtLeastOnce,
+        retain: false,
+        tags,
+        shared: None,
+        expires_at: None,
+        body: Body::Inline(message.into()),
+    }
 }
 
 fn with_receipt() -> Entry {
@@ -69,7 +76,10 @@ fn with_receipt() -> Entry {
 #[test]
 fn receipt_is_told_from_seven_identifiers_of_a_client() {
     let written = Form::Legacy.entry_to_write(&with_receipt()).into_owned();
-    assert_eq!(written.tags.subscription_ids(), [134217735, 138412032, 238254592, 179553493, 134222388, 158417390, 134271372]);
+    assert_eq!(
+        written.tags.subscription_ids(),
+        [134217735, 138412032, 238254592, 179553493, 134222388, 158417390, 134271372]
+    );
     assert_eq!(Form::Legacy.read_entry(written), with_receipt());
     for ids in [[1, 2, 3, 4, 5, 6, 7], [1 << 27; 7]] {
         let of_client = entry(Message::new("t", &[], b"x"), ids.into_iter().collect());
@@ -79,7 +89,8 @@ fn receipt_is_told_from_seven_identifiers_of_a_client() {
 
 #[test]
 fn dead_letter_keeps_its_first_property() {
-    let letter = |metadata, all: &[_]| entry(Message::from_parts("t", metadata, &user_properties(all), b"x"), Tags::default());
+    let letter =
+        |metadata, all: &[_]| entry(Message::from_parts("t", metadata, &user_properties(all), b"x"), Tags::default());
     let (facts, other) = (("brokerd-rejected", "1 out"), ("a", "b"));
     let typed = letter(Metadata::of(Some(Publisher { client_id: "gw", username: None }), ""), &[facts, other]);
     assert_eq!(Form::Legacy.read_entry(letter(Metadata::default(), &[facts, ("\u{1}by", "2:gw"), other])), typed);
@@ -116,13 +127,19 @@ fn all_details() -> SessionDetails {
     let mut drops = Drops::default();
     drops.add(crate::DropCause::Expired, 3, Some("a"), 1_800_000_050_000);
     SessionDetails {
-        retained_cursors: vec![RetainedCursor { serial: 2, after: None }, RetainedCursor { serial: 1, after: Some("a/b".into()) }],
+        retained_cursors: vec![
+            RetainedCursor { serial: 2, after: None },
+            RetainedCursor { serial: 1, after: Some("a/b".into()) },
+        ],
         former_groups: vec![Membership { group: "$share/g/#".into(), serial: 2 }],
         suspended: vec![Granted { options, is_suspended: true, ..granted("a b", 7, 3) }],
         unsent_jobs: vec![id(7), id(65_535)],
         archived_ids: vec![id(8)],
         digests: vec![(id(9), NonZeroU32::new(12).unwrap())],
-        gap_marks: vec![MessageId { origin: 12, worker: 3, sequence: 4 }, MessageId { origin: 5, worker: 65_535, sequence: 0 }],
+        gap_marks: vec![
+            MessageId { origin: 12, worker: 3, sequence: 4 },
+            MessageId { origin: 5, worker: 65_535, sequence: 0 },
+        ],
         user_stamp: Some(7 << 32 | 9),
         tenant: Some("ab".into()),
         times: Some(SessionTimes { created_at: CREATED_AT, connected_at, disconnected_at, end_cause }),
@@ -133,7 +150,8 @@ fn all_details() -> SessionDetails {
 #[test]
 fn every_list_of_a_session_is_written_and_read() {
     let written = session::downgrade(record(all_details()));
-    let lists: Vec<_> = written.subscriptions[1..].iter().map(|it| it.filter.strip_prefix("$full-queue/").unwrap()).collect();
+    let lists: Vec<_> =
+        written.subscriptions[1..].iter().map(|it| it.filter.strip_prefix("$full-queue/").unwrap()).collect();
     let wanted = [
         "retained/0/2:,1:612f62,",
         "groups/0/2:2473686172652f672f23,",
@@ -180,8 +198,12 @@ fn unreadable_cursor_starts_over() {
 
 #[test]
 fn times_that_a_later_connection_has_outdated_are_dropped() {
-    let written = SessionRecord { detached_at: Some(CREATED_AT + 3_600_000), ..session::downgrade(record(all_details())) };
-    assert_eq!(session::upgrade(written).details.times, Some(SessionTimes { created_at: CREATED_AT, ..SessionTimes::default() }));
+    let written =
+        SessionRecord { detached_at: Some(CREATED_AT + 3_600_000), ..session::downgrade(record(all_details())) };
+    assert_eq!(
+        session::upgrade(written).details.times,
+        Some(SessionTimes { created_at: CREATED_AT, ..SessionTimes::default() })
+    );
 }
 
 #[test]

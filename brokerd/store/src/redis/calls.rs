@@ -6,9 +6,9 @@ use mqtt::message::SharedMessage;
 use platform::hash::{HashMap, HashSet};
 use redis::Cmd;
 
-use crate::legacy::Form;
 use super::rows;
 use crate::format;
+use crate::legacy::Form;
 use crate::op::{Body, Entry, Op};
 use crate::record::Sid;
 use crate::reserve::{Unrepeatable, drop_of_predecessor};

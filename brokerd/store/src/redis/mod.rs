@@ -18,8 +18,8 @@ mod reader;
 mod rows;
 mod scripts;
 
-use std::path::{PathBuf, Path};
 use std::future::Future;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use mqtt::MessageId;
 use platform::hash::HashMap;
 
-use crate::legacy::Form;
 use super::statement::signed;
 use crate::format;
+use crate::legacy::Form;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{SessionRecord, Sid, Stamp};
 
@@ -150,7 +150,9 @@ impl WritePlan {
             Op::PutRetained { topic, stamp, message, expires_at } => {
                 let put = &mut self.retained.entry(topic_key(topic)).or_default().put;
                 if put.as_ref().is_none_or(|known| known.stamp <= *stamp) {
-                    let body = encoded(|out| format::encode_retained(*stamp, message.as_deref(), *expires_at, Form::OF_DATABASES, out));
+                    let body = encoded(|out| {
+                        format::encode_retained(*stamp, message.as_deref(), *expires_at, Form::OF_DATABASES, out)
+                    });
                     *put = Some(RetainedRow { topic: topic.clone(), stamp: *stamp, body });
                 }
             }
@@ -209,7 +211,10 @@ impl EntryRow {
 
 impl RecordRow {
     fn new(record: &SessionRecord) -> Self {
-        Self { ends_at: record.ends_at().map(signed), body: encoded(|out| format::encode_session_as(record, Form::OF_DATABASES, out)) }
+        Self {
+            ends_at: record.ends_at().map(signed),
+            body: encoded(|out| format::encode_session_as(record, Form::OF_DATABASES, out)),
+        }
     }
 }
 

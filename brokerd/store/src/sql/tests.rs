@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, PacketId, Qos};
+use mqtt::{Message, PacketId, Qos, Tags};
 
 use super::plan::{Owner, Owners, WritePlan, hash};
 use super::settings::ServerSettings;

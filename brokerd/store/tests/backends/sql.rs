@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use mqtt::{Tags, Message, MessageId, Qos};
+use mqtt::{Message, MessageId, Qos, Tags};
 use store::contract::Place;
 use store::contract::servers::{Kind, Server};
 use store::{

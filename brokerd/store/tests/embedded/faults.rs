@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mqtt::{Tags, Message, PacketId, Qos};
+use mqtt::{Message, PacketId, Qos, Tags};
 use store::{Batch, Body, Claim, Delayed, DiskSettings, Entry, Op, Outcome, Settings, Sid, State, Store, StoreError};
 
 fn settings(directory: &std::path::Path) -> DiskSettings {

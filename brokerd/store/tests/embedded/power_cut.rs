@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, Qos};
+use mqtt::{Message, Qos, Tags};
 use store::{Backend, Body, Claim, DiskSettings, Entry, NewSessions, Op, Sid, Stamp};
 
 const BATCHES: u64 = 40;
@@ -28,8 +28,7 @@ async fn write_batch(store: &Arc<dyn Backend>, sid: Sid, batch: u64) {
     let enqueue = |seq: u64| {
         let message = Arc::new(Message::new("a/b", &[], &vec![seq as u8; (seq * 911 % 4000) as usize]));
         let (qos, body) = (Qos::AtLeastOnce, Body::Inline(message));
-        let entry =
-            Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
+        let entry = Entry { qos, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
         Op::Enqueue { sid, epoch: 1, seq, entry }
     };
     let ops: Vec<Op> = seqs.map(enqueue).collect();

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
-use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tests::ctl::CtlOutput;
@@ -171,9 +171,8 @@ async fn name_of_a_variable_is_no_secret() {
 /// Signs with a private key in PKCS #8.
 fn sign(algorithm: &str, key: &[u8], message: &[u8]) -> Vec<u8> {
     let random = SystemRandom::new();
-    let by_curve = |curve| {
-        EcdsaKeyPair::from_pkcs8(curve, key).unwrap().sign(&random, message).unwrap().as_ref().to_vec()
-    };
+    let by_curve =
+        |curve| EcdsaKeyPair::from_pkcs8(curve, key).unwrap().sign(&random, message).unwrap().as_ref().to_vec();
     match algorithm {
         "ES256" => by_curve(&signature::ECDSA_P256_SHA256_FIXED_SIGNING),
         "ES384" => by_curve(&signature::ECDSA_P384_SHA384_FIXED_SIGNING),

@@ -13,10 +13,8 @@ use tokio::process::{Child, Command};
 use super::place::{self, local_node, loopback_address};
 
 fn write_certificates(directory: &Path, names: &[&str]) {
-    let mut params = rcgen::CertificateParams {
-        is_ca: rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained),
-        ..rcgen::CertificateParams::default()
-    };
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.distinguished_name.push(rcgen::DnType::CommonName, "etcd-ca");
     let key = rcgen::KeyPair::generate().unwrap();
     std::fs::write(directory.join("ca.pem"), params.self_signed(&key).unwrap().pem()).unwrap();

@@ -14,9 +14,9 @@ use super::backup::for_each_record;
 use super::entries::{CONFIG, META, ReadError, TABLES, for_each_file};
 use super::extras::{self, NAMESPACE_RULES, NAMESPACE_USERS};
 use super::records::{self, Owner, Table};
+use crate::Error;
 use crate::paths::{Mappings, Paths};
 use crate::report::{Location, Remark, Report};
-use crate::Error;
 use files::words::printable;
 
 /// The chain of authenticators for listeners without their own.
@@ -231,7 +231,7 @@ impl Survey {
     }
 
     /// The name of `cluster.hocon` in the report. No such file exists.
-    pub fn config_path(&self) -> PathBuf {
+    pub(crate) fn config_path(&self) -> PathBuf {
         self.path.join(CONFIG)
     }
 
@@ -262,7 +262,7 @@ impl Survey {
         Some(terms)
     }
 
-    pub fn left_out_note(&self) -> Option<String> {
+    pub(crate) fn left_out_note(&self) -> Option<String> {
         let names = self.left_out.join(", ");
         (!names.is_empty()).then(|| format!("these tables and files are left out: {names}"))
     }

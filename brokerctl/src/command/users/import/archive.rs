@@ -22,13 +22,13 @@ use super::upload::{MAX_LISTED, UploadResult, upload_all};
 use super::{emqx, plain};
 use crate::api::{Api, ensure_replicated};
 use crate::command::identities;
-use migrate::archive::import::{HashSetting, Source};
 use crate::command::names::require_groups;
 use crate::command::users::changes::failed_nodes;
 use crate::command::users::superusers;
 use crate::failure::Failure;
 use crate::session::CommandContext;
 use files::words::{pluralize, printable, shell_quote};
+use migrate::archive::import::{HashSetting, Source};
 
 const CHUNK_ROWS: usize = 4000;
 const CHUNK_BYTES: usize = 4 << 20;

@@ -5,9 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 
 use proto::admin::Identity;
 
-use migrate::archive::import::Source;
 use crate::failure::Failure;
 use files::words::shell_quote;
+use migrate::archive::import::Source;
 
 const USER: &str = "identity";
 /// A user of an authenticator whose users this import does not take.

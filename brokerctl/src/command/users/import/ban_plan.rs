@@ -9,9 +9,9 @@ use proto::admin::{Ban, BanOrder, ListQuestion};
 
 use super::problems::Problems;
 use crate::api::Api;
-use migrate::archive::{self, import::Records};
 use crate::failure::Failure;
 use crate::time::rfc3339;
+use migrate::archive::{self, import::Records};
 
 /// The broker's limits, in bytes.
 const MAX_NAME: usize = 1024;

@@ -6,8 +6,6 @@ use proto::admin::{IdentityAbout, ImportedIdentity};
 
 use super::parsed::{ImportEntry, ParsedImport};
 
-
-
 pub(super) fn convert(file: UserFile, hash: Option<&str>, superusers: Option<&str>) -> ParsedImport {
     let mut found = ParsedImport { errors: file.errors, notes: file.notes, ..ParsedImport::default() };
     for (place, user) in file.users {
@@ -36,8 +34,6 @@ pub(super) fn identity(
     let about = Some(IdentityAbout { groups, ..IdentityAbout::default() });
     Ok((ImportedIdentity { name: user.user_id, hash, about, ..ImportedIdentity::default() }, password))
 }
-
-
 
 /// The groups of a user. EMQX applies no rules to superusers.
 pub(super) fn groups(is_superuser: bool, superusers: Option<&str>) -> Result<Vec<String>, String> {

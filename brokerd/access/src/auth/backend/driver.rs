@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use files::tls::{Trust, Keys};
-use brokerd_base::http_client::{JSON, HttpError, HttpService, self, HttpPool, HttpRequest};
+use brokerd_base::http_client::{self, HttpError, HttpPool, HttpRequest, HttpService, JSON};
 use brokerd_config::{self as config, AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind};
 use bytes::Bytes;
+use files::tls::{Keys, Trust};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use rules::Filling;
@@ -172,7 +172,8 @@ impl Driver {
                 if body.is_some() {
                     headers.entry(CONTENT_TYPE).or_insert(JSON);
                 }
-                match pool.send(HttpRequest { method: service.method.clone(), path, headers, body: body.clone() }).await {
+                match pool.send(HttpRequest { method: service.method.clone(), path, headers, body: body.clone() }).await
+                {
                     Err(error @ HttpError::TooLarge) => {
                         Ok(Reply::TooLarge(format!("{error} ({MAX_RESPONSE_SIZE} bytes)")))
                     }

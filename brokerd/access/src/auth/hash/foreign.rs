@@ -14,9 +14,9 @@
 use std::num::NonZeroU32;
 
 use argon2::password_hash::phc::Output;
+use aws_lc_rs::{digest, pbkdf2};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use aws_lc_rs::{digest, pbkdf2};
 
 use super::{MIN_HASH_LEN, TRUNCATED_ERROR, decode};
 

@@ -1,10 +1,10 @@
 //! The fuzz target for tokens and key sets. It panics if a guarantee is broken.
 #![allow(clippy::unwrap_used)]
 
+use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use brokerd_config as config;
-use aws_lc_rs::hmac;
 use serde_json::Value;
 
 use super::keys::{KeySet, SignatureStatus};

@@ -1,10 +1,10 @@
 //! The keys that sign tokens (RFC 7517), and the verification of signatures (RFC 7518). A key is used only for
 //! algorithms of its own kind, whatever a token says.
 
-use base64::Engine;
-use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use serde_json::Value;
 
 /// Each key of a set may be tried for one token.

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper::http::response::Parts;
-use brokerd_base::http_client::{HttpService, self, HttpRequest};
+use brokerd_base::http_client::{self, HttpRequest, HttpService};
 use brokerd_base::time::wall;
 use brokerd_config as config;
 use files::Others;
+use hyper::http::response::Parts;
 use keys::{KeySet, SignatureStatus};
 use parking_lot::{Mutex, RwLock};
 use rustls::ClientConfig;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest;
 use brokerd_config::{HashDigest, PasswordHash};
 use md5::{Digest, Md5};
-use aws_lc_rs::digest;
 
 use crate::auth::hash::{Hash, decode_hex};
 

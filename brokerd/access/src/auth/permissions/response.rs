@@ -43,8 +43,7 @@ pub(super) fn parse_reply(
     values: &Placeholders<'_>,
     is_strict: bool,
 ) -> Result<AuthzReply, String> {
-    let named =
-        |why| format!("{why} (client `{}`)", brokerd_base::escape_for_log(&values.client.client_id));
+    let named = |why| format!("{why} (client `{}`)", brokerd_base::escape_for_log(&values.client.client_id));
     let unclear = |why| AuthzReply::Unclear(named(why).into());
     let rules = |rules: Result<DatabaseRules, _>| Ok(rules.map(Arc::new).map_or_else(unclear, AuthzReply::Rules));
     match reply {

@@ -9,12 +9,12 @@ mod tests;
 
 use std::pin::Pin;
 
+use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use brokerd_config::Authenticator;
 use keys::Keys;
 use messages::ClientFirst;
-use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 
 use super::mechanism::{Conversation, Mechanism, Step};
 use super::throttle::Throttle;

@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
-use proptest::prelude::*;
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::{hmac, pbkdf2};
+use proptest::prelude::*;
 
 use super::keys::Keys;
 use super::{BASE64_STANDARD, Engine, messages};

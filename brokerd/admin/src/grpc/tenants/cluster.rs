@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_cluster::AskError;
 use brokerd_engine::worker::TenantUsage;
 use prost::Message;
@@ -12,6 +11,7 @@ use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::query_tenant_page::Selection;
 use proto::admin::{QueryReply, QueryRequest, QueryTenant, QueryTenantPage, QueryTenants, Silent, Summary};
+use proto::peer::Call;
 use tokio::task::JoinSet;
 
 use super::{first_page, of_this_node, page_size};
@@ -99,15 +99,12 @@ pub(in crate::grpc) async fn active_on_peer(
     loop {
         let left = deadline.saturating_duration_since(tokio::time::Instant::now());
         let page = ask(this, node, asked.clone(), left).await.map_err(|silent| silent.reason)?;
-        active.extend(page.rows.into_iter().map(|row| {
-            let usage = TenantUsage {
-                name: row.name,
-                connections: row.connections,
-                queued_bytes: row.queued_bytes,
-                messages_rate: row.messages_rate,
-                ..TenantUsage::default()
-            };
-            usage
+        active.extend(page.rows.into_iter().map(|row| TenantUsage {
+            name: row.name,
+            connections: row.connections,
+            queued_bytes: row.queued_bytes,
+            messages_rate: row.messages_rate,
+            ..TenantUsage::default()
         }));
         if page.next.is_empty() {
             return Ok(active);
@@ -121,14 +118,11 @@ fn pages_have_every_tenant_once_with_the_parts_of_all_nodes() {
     const SIZE: usize = 4;
     // Node `step` knows the tenants whose number it divides.
     let node_page = |step: usize, after: &str| {
-        let row = |number| {
-            let row = QueryTenant {
-                name: format!("{number:02}"),
-                connections: 1,
-                retained_bytes: 7,
-                ..QueryTenant::default()
-            };
-            row
+        let row = |number| QueryTenant {
+            name: format!("{number:02}"),
+            connections: 1,
+            retained_bytes: 7,
+            ..QueryTenant::default()
         };
         first_page((0..40).step_by(step).map(row).filter(|row| *row.name > *after).collect(), SIZE)
     };

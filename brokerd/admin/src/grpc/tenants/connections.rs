@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_engine::worker::{ConnectionQuestion, ConnectionUsage};
 use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryReply, QueryRequest, QueryTenantClient, QueryTenantClients};
+use proto::peer::Call;
 use tokio::task::JoinSet;
 
 use crate::grpc::answer::ThisNode;
@@ -73,7 +73,6 @@ async fn ask_page(this: Arc<ThisNode>, peers: Vec<String>, questions: Vec<Connec
         let usage = ConnectionUsage {
             is_connected: rows().flatten().any(|row| row.is_connected),
             connections: rows().try_fold(0, |sum: u64, row| Some(sum.saturating_add(row?.connections))),
-            ..ConnectionUsage::default()
         };
         let _ = question.answer.send(usage); // the client may have left
     }

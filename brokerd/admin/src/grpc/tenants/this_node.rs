@@ -80,14 +80,13 @@ fn row_with_users(name: String, users: Option<&Identities>) -> QueryTenant {
 }
 
 fn active_row(usage: TenantUsage) -> QueryTenant {
-    let row = QueryTenant {
+    QueryTenant {
         name: usage.name,
         connections: usage.connections,
         queued_bytes: usage.queued_bytes,
         messages_rate: usage.messages_rate,
         ..QueryTenant::default()
-    };
-    row
+    }
 }
 
 const fn with_usage(mut row: QueryTenant, usage: &TenantUsage) -> QueryTenant {

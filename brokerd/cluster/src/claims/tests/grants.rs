@@ -280,8 +280,8 @@ async fn garbage_requests_change_nothing() {
         };
         let bytes: Vec<u8> = (0..length % 64).map(|_| next()).collect();
         if let Some((call, _)) = brokerd_base::legacy::decode_call(2, bytes.into()) {
-sim.nodes["a"].claims.answer("b", call).await;
-}
+            sim.nodes["a"].claims.answer("b", call).await;
+        }
     }
     let owned = vec![pb::Owned::default(); 1_001];
     let too_many = pb::Request { hlc: 0, what: Some(request::What::Announce(pb::Announce { owned })) };

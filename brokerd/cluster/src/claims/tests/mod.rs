@@ -13,10 +13,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use proto::peer::Call;
 use brokerd_base::metrics::Metrics;
 use brokerd_base::registry::{Fetched, MovingPage, OwnedPage, RelayResult, WillPage};
 use prost::Message;
+use proto::peer::Call;
 use tokio::time::Instant;
 
 use super::*;
@@ -192,7 +192,6 @@ impl Peers for Links {
         Box::pin(tokio::time::sleep(lag.unwrap_or(*self.net.drain.lock())))
     }
 
-
     fn may_return(&self) -> bool {
         self.net.blocked.lock().iter().any(|(from, _)| *from == self.from)
     }
@@ -221,7 +220,9 @@ impl Peers for Links {
                 _ => None,
             };
             self.net.delay().await;
-            match answer.filter(|answer| !is_cut(&to, &self.from) && self.net.check_size(answer.as_ref().map_or(0, Bytes::len))) {
+            match answer
+                .filter(|answer| !is_cut(&to, &self.from) && self.net.check_size(answer.as_ref().map_or(0, Bytes::len)))
+            {
                 Some(answer) => answer.ok_or(AskError::Declined(to)),
                 None => {
                     tokio::time::sleep(deadline).await;

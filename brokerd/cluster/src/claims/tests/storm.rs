@@ -190,7 +190,15 @@ async fn last_fetches_of_a_storm_share_their_drain() {
     let mut moves = JoinSet::new();
     for number in 0..90 {
         let (claims, client_id) = (sim.nodes["a"].claims.clone(), format!("id-{number}").into());
-        let fetch = Fetch { client_id, epoch: Epoch(1), after: 0, is_head: false, is_drained: true, offset: 0, form: <_>::default() };
+        let fetch = Fetch {
+            client_id,
+            epoch: Epoch(1),
+            after: 0,
+            is_head: false,
+            is_drained: true,
+            offset: 0,
+            form: <_>::default(),
+        };
         moves.spawn(async move {
             let began = Instant::now();
             assert_eq!(claims.fetch("b".to_owned(), fetch).await, Some(Fetched::NotHere));
@@ -257,7 +265,15 @@ async fn session_is_not_outdated_before_its_move_has_ended() {
 async fn search_waits_for_slow_linked_node() {
     let sim = Sim::start(&NAMES).await;
     let (epoch, after) = (sim.claim("a", "panel").await.epoch, Fetch::NO_MESSAGE);
-    let look = Fetch { client_id: "panel".into(), epoch, after, is_head: true, is_drained: false, offset: 0, form: <_>::default() };
+    let look = Fetch {
+        client_id: "panel".into(),
+        epoch,
+        after,
+        is_head: true,
+        is_drained: false,
+        offset: 0,
+        form: <_>::default(),
+    };
     sim.isolate("b");
     assert_eq!(sim.nodes["a"].claims.fetch("b".to_owned(), look.clone()).await, Some(Fetched::Busy));
     *sim.net.unlinked.lock() = Some("b");

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::legacy::Form;
 use brokerd_base::legacy;
+use brokerd_base::legacy::Form;
 use brokerd_base::metrics::Counter;
 use brokerd_base::retain::{Buckets, List};
 use brokerd_base::router::{Forward, Outbound, Share};
@@ -39,10 +39,10 @@ pub(crate) async fn answer(core: &Core, peer: &Peer, ask: RetainedAsk, form: For
         retained_ask::What::Compare(theirs) => retained_answer::What::State(state(core, theirs.total)),
         retained_ask::What::List(list) => retained_answer::What::Page(page(core, list).await?),
         retained_ask::What::Fetch(fetch) => {
- let mut found = messages(core, peer, fetch).await?;
- legacy::downgrade_messages(&mut found.messages, form);
- retained_answer::What::Messages(found)
-}
+            let mut found = messages(core, peer, fetch).await?;
+            legacy::downgrade_messages(&mut found.messages, form);
+            retained_answer::What::Messages(found)
+        }
     };
     Some(RetainedAnswer { what: Some(what) }.encode_to_vec().into())
 }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use proto::peer::{Call, RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage, RetainedState, retained_answer, retained_ask};
 use brokerd_base::metrics::Counter;
 use brokerd_base::retain::{BUCKETS, Buckets, Change, Content, Head, Stamp};
 use bytes::Bytes;
 use platform::hash::HashMap;
 use prost::Message as _;
+use proto::peer::{
+    Call, RetainedAnswer, RetainedAsk, RetainedCompare, RetainedFetch, RetainedHead, RetainedList, RetainedPage,
+    RetainedState, retained_answer, retained_ask,
+};
 use tokio::time::Instant;
 
 use super::answer::{MAX_ANSWER_BYTES, MAX_TOPICS};

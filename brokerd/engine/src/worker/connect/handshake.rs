@@ -250,8 +250,7 @@ fn parse_connect(
     let recipient = Recipient { maximum_packet_size, ..Recipient::of(connect.version) };
     let refused = |refusal| (Some(recipient), refusal);
     connected.has_sent_no_id = connect.client_id.is_empty();
-    let common_name =
-        CommonName::read(&connected.through().config, transport).map_err(refused)?;
+    let common_name = CommonName::read(&connected.through().config, transport).map_err(refused)?;
     if let Some(common_name) = &common_name {
         common_name.apply(&mut connect);
     }

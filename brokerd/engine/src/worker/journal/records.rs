@@ -3,13 +3,13 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use store::legacy::Form;
-use mqtt::session::{EndCause, Delivery, MessageMeta, SessionSnapshot, Stage};
-use store::{SessionDetails, Body, Op, SessionRecord, Stored, UnixMillis, Waiting};
 use brokerd_access::auth::Identity;
 use brokerd_base::time::{Reading, wall_millis};
 use bytes::Bytes;
+use mqtt::session::{Delivery, EndCause, MessageMeta, SessionSnapshot, Stage};
 use mqtt::{Message, PacketId, Time};
+use store::legacy::Form;
+use store::{Body, Op, SessionDetails, SessionRecord, Stored, UnixMillis, Waiting};
 
 use crate::worker::sessions::entry::Entry;
 use store::Membership;
@@ -56,8 +56,6 @@ pub(crate) fn identity(principal: Option<Box<str>>, ip: Option<IpAddr>) -> Ident
     Identity::of_stored_owner(principal.as_deref(), ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)))
 }
 
-
-
 pub(crate) fn to_record(
     entry: &Entry,
     former_groups: &[Membership],
@@ -68,7 +66,7 @@ pub(crate) fn to_record(
     let detached_at = kept.detached_at.map(|at| clock.to_wall(at));
     // With a connected client, the digests would be outdated at once. Its record is committed before the jobs are written.
     let is_offline = detached_at.is_some();
-    let history = Some(&entry.history).filter(|_| !entry.is_bridge());
+    let history = (!entry.is_bridge()).then_some(&entry.history);
     let details = SessionDetails {
         retained_cursors: entry.replays.to_stored(),
         former_groups: former_groups.to_vec(),

@@ -164,8 +164,7 @@ mod tests {
         message.qos = published;
         message.id.worker = worker;
         let body = Body::Inline(Arc::new(message));
-        let entry =
-            Entry { qos, retain: false, tags: mqtt::Tags::default(), shared: None, expires_at: None, body };
+        let entry = Entry { qos, retain: false, tags: mqtt::Tags::default(), shared: None, expires_at: None, body };
         Op::Enqueue { sid: Sid(1), epoch: 1, seq: 1, entry }
     }
 

@@ -6,12 +6,12 @@ use brokerd_base::registry::Service;
 
 use crate::worker::manage::by_client_id::IndexedRow;
 use crate::worker::parts::connection_log::ConnectionEvent;
-use store::Drops;
-use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
+use mqtt::session::EndCause;
+use store::Drops;
 
 pub struct ClientDetails {
     /// Empty without a tenant.

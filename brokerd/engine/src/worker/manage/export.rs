@@ -7,9 +7,9 @@ use brokerd_base::metrics::Counter;
 use store::Unsettled;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::worker::shard::{handover, Shard, ended_members};
 use crate::worker::journal::records;
 use crate::worker::parts::groups::recordings::{NodeRecordings, Recording};
+use crate::worker::shard::{Shard, ended_members, handover};
 use crate::worker::workers::Workers;
 
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);

@@ -6,13 +6,13 @@ use mqtt::session::Granted;
 use store::{SessionRecord, Stored};
 
 use crate::worker::journal::records;
-use store::SessionDetails;
 use crate::worker::manage::superseded::Successor;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shard::history::LocalHistory;
 use crate::worker::shard::{Shard, ended_members, restore};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
+use store::SessionDetails;
 
 /// While this value exists, the workers accept no CONNECT, read no client and run no timer. So no message, will or delayed
 /// message can miss a session or rule that is not loaded yet.

@@ -8,9 +8,9 @@ use platform::hash::HashSet;
 use store::{Store, StoreError, Stored};
 use tokio::time::{Instant, sleep};
 
-use crate::worker::shard::{refusals, Shard, evictions};
 use crate::worker::journal::evictions::EvictedRow;
 use crate::worker::journal::late_refusals::LateRefusals;
+use crate::worker::shard::{Shard, evictions, refusals};
 use crate::worker::workers::Workers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -65,14 +65,8 @@ impl Workers {
         }
     }
 
-    /// Runs the rules for events in order. Each event has its unique id and its JSON. Returns the number of leading
+    /// Runs the rules for events in order. Each event has its unique id and its message. Returns the number of leading
     /// events whose outputs are all confirmed, and the reason why the next event failed.
-    pub async fn run_event_rules(&self, events: &[(u128, &[u8])]) -> (usize, Option<ReasonCode>) {
-        let messages: Vec<_> = events.iter().map(|(id, json)| (*id, Message::new("", &[], json))).collect();
-        self.run_rules_for_events(&messages.iter().map(|(id, message)| (*id, message)).collect::<Vec<_>>()).await
-    }
-
-    /// Like [`Self::run_event_rules`], with the whole message of each event, which also has its client's attributes.
     pub async fn run_rules_for_events(&self, events: &[(u128, &Message)]) -> (usize, Option<ReasonCode>) {
         let (mut rest, mut ends) = (VecDeque::new(), Vec::new());
         for &(id, message) in events {

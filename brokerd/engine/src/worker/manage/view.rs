@@ -101,7 +101,7 @@ impl Backlog {
     }
 
     #[must_use]
-    pub const fn is_certainly_empty(&self) -> bool {
+    pub(crate) const fn is_certainly_empty(&self) -> bool {
         self.messages() == 0 && self.doubt.is_none()
     }
 }

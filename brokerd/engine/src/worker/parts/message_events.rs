@@ -12,8 +12,8 @@ use brokerd_base::registry::event_order;
 use brokerd_base::time::wall_millis;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
-use mqtt::{Publisher, Message, Qos};
 use mqtt::session::Dropped;
+use mqtt::{Message, Publisher, Qos};
 use rules::MessageEvent;
 
 use crate::worker::parts::rule_runner::RULE_CLIENT_ID;
@@ -198,7 +198,6 @@ fn is_of_node(message: &Message) -> bool {
     ["$SYS/", rules::TOPIC_PREFIX].iter().any(is_below) || event_order(message.id).is_some()
 }
 
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -254,5 +253,4 @@ mod tests {
         assert_eq!(events.take_overflow(), [(MessageEvent::Dropped, 2)]);
         assert_eq!((std::iter::from_fn(|| events.pop()).count(), events.bytes), (11, 0));
     }
-
 }

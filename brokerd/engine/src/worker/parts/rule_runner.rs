@@ -10,7 +10,7 @@ use brokerd_base::router::derived_key;
 use brokerd_base::rulebook::ActiveRules;
 use brokerd_base::time::wall_millis;
 use brokerd_base::trace::{EventContext, Traces};
-use mqtt::{Publisher, Message, ReasonCode, Receipt, Time, codec};
+use mqtt::{Message, Publisher, ReasonCode, Receipt, Time, codec};
 use rules::{
     ClientScope, Context, Destination, Details, Event, Input, Limits, MessageEvent, Outcome, Output, Publication,
     Verdict,
@@ -279,8 +279,7 @@ impl ClientScope for ScopeOf<'_> {
 }
 
 fn details_of<'s>(scope: Option<&'s ScopeOf<'_>>) -> Details<'s> {
-    let details = Details { scope: scope.map(|scope| scope as &dyn ClientScope), ..Details::default() };
-    details
+    Details { scope: scope.map(|scope| scope as &dyn ClientScope), ..Details::default() }
 }
 
 /// The result of the rules for one message. No output is routed yet.
@@ -295,7 +294,8 @@ pub(crate) struct RuleResult {
 /// An event with the fields of EMQX. An event about subscriptions becomes one for each filter.
 pub(crate) fn event_contexts(message: &Message, id: u128) -> Vec<Context> {
     let Some(event) = ClientEvent::from_json(message.payload()) else { return Vec::new() };
-    let scope: Value = message.metadata().client_scope.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
+    let scope: Value =
+        message.metadata().client_scope.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default();
     let Some(kind) = Event::ALL.into_iter().find(|kind| kind.name().rsplit('.').next() == Some(&event.event)) else {
         return Vec::new();
     };

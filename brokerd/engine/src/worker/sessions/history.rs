@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use store::SessionTimes;
 use brokerd_access::auth::Principal;
 use brokerd_base::time::wall_millis;
+use store::SessionTimes;
 
 use crate::listener::{Connected, Listener};
 use crate::worker::sessions::ack_latency::AckLatency;
-use store::{DropCause, Drops};
 use mqtt::session::EndCause;
+use store::{DropCause, Drops};
 
 /// Milliseconds since 1970, stored in six bytes to save memory. They last until the year 10889.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,7 +108,12 @@ impl SessionHistory {
     pub(crate) fn restore(times: SessionTimes, drops: Option<Box<Drops>>, detached_at: u64) -> Self {
         let SessionTimes { created_at, connected_at, disconnected_at, end_cause } = times;
         let is_known = connected_at > 0 || end_cause.is_some() || drops.is_some();
-        let rare = RareFields { connected_at: Timestamp::from_millis(connected_at), end_cause, drops, ..RareFields::default() };
+        let rare = RareFields {
+            connected_at: Timestamp::from_millis(connected_at),
+            end_cause,
+            drops,
+            ..RareFields::default()
+        };
         let since = if disconnected_at > 0 { disconnected_at } else { detached_at };
         Self { rare: is_known.then(|| Box::new(rare)), ..Self::new(created_at, since) }
     }

@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::journal::records;
-use store::SessionDetails;
 use crate::worker::parts::takeover::late_messages::MAX_SESSIONS;
 use crate::worker::parts::takeover::seen::DuplicateFilter;
 use crate::worker::parts::takeover::watermarks::Watermarks;
@@ -24,6 +23,7 @@ use crate::worker::shard::Shard;
 use crate::worker::shard::close::CLAIM_GRACE;
 use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::turn::ConfirmWaiter;
+use store::SessionDetails;
 
 /// A session that is built from the pages of another node.
 pub(crate) struct FetchedSession {

@@ -6,11 +6,11 @@ use crate::worker::parts::client_log::limit_texts::share_text;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Metadata, Message, MessageId, Qos, ReasonCode, Time};
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};
 use brokerd_base::time::wall_millis;
+use mqtt::{Message, MessageId, Metadata, Qos, ReasonCode, Time};
 
 use crate::worker::journal::records;
 use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
@@ -89,8 +89,7 @@ impl Shard {
         if message.is_unrepeatable() {
             later.mark_unrepeatable();
         }
-        let tenant =
-            if &*client_id == RULE_CLIENT_ID { message.tenant() } else { identity.tenant() };
+        let tenant = if &*client_id == RULE_CLIENT_ID { message.tenant() } else { identity.tenant() };
         if tenant != identity.tenant() {
             later = later.with_metadata(Metadata::of(None, tenant));
         }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, MessageId, Qos, Receipt};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{is_from_outbox, is_will};
 use brokerd_base::router;
@@ -11,6 +10,7 @@ use brokerd_base::time::{wall_millis, wall_nanos};
 use brokerd_base::trace::MessageTrace;
 use mqtt::message::SharedMessage;
 use mqtt::session::{Delivery, Session};
+use mqtt::{Message, MessageId, Qos, Receipt, Tags};
 
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::mailbox::command::Command;
@@ -141,13 +141,8 @@ impl Shard {
         from: Option<Slot>,
         check: bool,
     ) {
-        let mut delivery = Delivery {
-            message: message.clone(),
-            qos: message.qos,
-            retain: false,
-            tags: Tags::default(),
-            shared: None,
-        };
+        let mut delivery =
+            Delivery { message: message.clone(), qos: message.qos, retain: false, tags: Tags::default(), shared: None };
         for of_session in subscribers.chunk_by(|a, b| a.session == b.session) {
             let slot = Slot(of_session[0].session);
             let Some(entry) = self.sessions.at(slot) else {

@@ -13,9 +13,9 @@ use crate::worker::mailbox::command::Task;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
 use crate::worker::sessions::entry::{Entry, MoveState};
-use store::Membership;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, handover, reassign};
+use store::Membership;
 
 /// Whether the session is or was a member, and the store may have jobs of it.
 pub(crate) fn may_have_jobs(shard: &Shard, slot: Slot) -> bool {

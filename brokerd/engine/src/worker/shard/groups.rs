@@ -4,7 +4,6 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, Qos, ReasonCode};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router;
 use brokerd_base::router::{
@@ -13,6 +12,7 @@ use brokerd_base::router::{
 };
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
+use mqtt::{Message, Qos, ReasonCode, Tags};
 
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::members::{has_capacity_for, is_queue_full};
@@ -121,12 +121,8 @@ impl Shard {
     pub(super) fn queue_for_peer_member(&mut self, peer: PeerSlot, message: &SharedMessage, for_group: GroupDelivery) {
         let GroupDelivery { group, key, hops, floor } = for_group;
         let share = Share { serve: vec![group], key, hops, floor, only_groups: true, waits: true, ..Share::default() };
-        let outbound = Outbound {
-            message: message.clone(),
-            ticket: None,
-            share: Some(Arc::new(share)),
-            retained_at: 0,
-        };
+        let outbound =
+            Outbound { message: message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 };
         self.turn.push_to_peer(peer, outbound);
         self.flush_soon();
     }
@@ -373,12 +369,7 @@ fn send_to_target(
             let ticket = (message.qos != Qos::AtMostOnce).then(|| shard.turn.add_waiter(waiting, 1));
             let GroupDelivery { group, key, hops, floor } = for_group;
             let share = Share { serve: vec![group], key, hops, floor, only_groups: true, ..Share::default() };
-            let outbound = Outbound {
-                message: message.clone(),
-                ticket,
-                share: Some(Arc::new(share)),
-                retained_at: 0,
-            };
+            let outbound = Outbound { message: message.clone(), ticket, share: Some(Arc::new(share)), retained_at: 0 };
             shard.turn.push_to_peer(peer, outbound);
             shard.flush_soon();
             return Destination::Peer;

@@ -13,7 +13,6 @@ use mqtt::session::{Delivery, Granted, Recorded, Session};
 use mqtt::{Time, Version};
 use store::{Sid, State, UnixMillis};
 
-use store::SessionDetails;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::message_history::{
     HistoryState, MARKER_PREFIX, SESSION_PREFIX, SINCE_CREATION, recorded_filters,
@@ -21,6 +20,7 @@ use crate::worker::sessions::message_history::{
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::Shard;
 use crate::worker::shard::history_limits::{affordable_bytes, count_drop};
+use store::SessionDetails;
 
 /// How many messages one step removes, and how many it reads.
 const TRIM_MESSAGES: usize = 2048;

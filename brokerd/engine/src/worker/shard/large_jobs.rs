@@ -3,8 +3,8 @@
 
 use brokerd_base::router::{GroupDelivery, PeerSet, Target};
 use mqtt::codec::{self, PublishOut};
-use mqtt::{Message, PacketId, Qos, Version};
 use mqtt::session::Reclaim;
+use mqtt::{Message, PacketId, Qos, Version};
 
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;

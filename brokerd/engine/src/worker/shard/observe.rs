@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use brokerd_base::trace::SparkplugSample;
 use mqtt::message::SharedMessage;
-use mqtt::{Message, Qos};
 use mqtt::topic::MAX_TEXT;
+use mqtt::{Message, Qos};
 use sparkplug::{Birth, Kind, Topic};
 
 use crate::worker::parts::births::{Births, Certificates, Readers, publisher_at};

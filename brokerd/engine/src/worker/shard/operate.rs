@@ -3,13 +3,13 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, Qos, ReasonCode, Version, codec, topic};
 use brokerd_access::auth::DecisionCache;
 use brokerd_base::metrics::Counter;
 use brokerd_base::retain::Content;
 use brokerd_base::trace::sampler::{Samples, TooManyWatches};
 use mqtt::packet::{Subscription, SubscriptionOptions};
 use mqtt::session::{Closing, Delivery, Granted, Session};
+use mqtt::{Message, Qos, ReasonCode, Tags, Version, codec, topic};
 use store::{Op, Stamp, Store, Stored};
 use tokio::sync::oneshot;
 

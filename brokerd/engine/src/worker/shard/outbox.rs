@@ -142,10 +142,7 @@ impl Shard {
     ) {
         self.record_group_receipt(message, for_group);
         let hops = if moving.is_some() { first_hop(for_group.hops) } else { for_group.hops };
-        let row = self.store_row(
-            message,
-            Receivers::Group(GroupDelivery { hops, ..for_group.clone() }),
-        );
+        let row = self.store_row(message, Receivers::Group(GroupDelivery { hops, ..for_group.clone() }));
         self.confirm_after_commit(done.cloned());
         match moving {
             None => self.outbox.push(row),

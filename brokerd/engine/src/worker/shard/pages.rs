@@ -95,7 +95,16 @@ impl Shard {
         };
         let is_member = ended_members::may_have_jobs(self, slot);
         let needs_commit = is_member && self.turn.service.is_replicated() && fetch.after != Fetch::NO_MESSAGE;
-        Ok(DraftPage { page, sid: entry.sid(), messages, has_more, needs_commit, is_stored: false, clock, form: fetch.form })
+        Ok(DraftPage {
+            page,
+            sid: entry.sid(),
+            messages,
+            has_more,
+            needs_commit,
+            is_stored: false,
+            clock,
+            form: fetch.form,
+        })
     }
 
     /// Adds the session without its messages. The record may span several pages, because clients may have many

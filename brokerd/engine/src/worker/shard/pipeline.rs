@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use mqtt::{Metadata, Publisher, Message, Qos, ReasonCode};
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::{Mailboxes, Outcome, Ticket, publisher_key};
 use brokerd_config::DenyAction;
 use mqtt::message::SharedMessage;
+use mqtt::{Message, Metadata, Publisher, Qos, ReasonCode};
 use rules::Output;
 
 use crate::worker::parts::client_log::limit_texts::limit_text;

@@ -2,9 +2,9 @@
 
 use brokerd_base::metrics::Counter;
 
-use store::DropCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
+use store::DropCause;
 
 /// Removes up to `most` queued messages, and those in flight to an offline client. A connected client has got those, and its
 /// acknowledgements must still find them. Returns the numbers of both kinds.

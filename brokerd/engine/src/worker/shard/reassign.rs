@@ -11,11 +11,11 @@ use mqtt::{Message, Qos};
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs};
 use crate::worker::parts::groups::members::has_capacity_for;
 use crate::worker::sessions::entry::Entry;
-use store::Membership;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::down_peer_with_capacity;
 use crate::worker::shard::member_state::queue_limits;
 use crate::worker::shard::{Shard, handover, redistribute};
+use store::Membership;
 
 /// Jobs that a member has not delivered.
 pub(crate) struct Undelivered {

@@ -14,12 +14,12 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::parts::groups::job_key;
 use crate::worker::parts::groups::redistribution::{Activity, BATCH_TIMEOUT, Batch};
 use crate::worker::sessions::entry::Entry;
-use store::Membership;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::member_state::{space_for_moves, space_in};
 use crate::worker::shard::reassign::{self, Undelivered};
 use crate::worker::shard::{Shard, ended_members, handover};
 use crate::worker::shared::Shared;
+use store::Membership;
 
 /// Groups, sessions and jobs in one turn, because other clients wait meanwhile.
 const MAX_WORK_PER_TURN: usize = 2048;

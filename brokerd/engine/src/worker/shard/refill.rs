@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use mqtt::{Tags, Qos, Receipt};
 use brokerd_base::time::wall_millis;
 use mqtt::session::Delivery;
+use mqtt::{Qos, Receipt, Tags};
 
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;

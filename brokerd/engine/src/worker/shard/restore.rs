@@ -13,18 +13,18 @@ use mqtt::session::{Negotiated, Session, SessionSnapshot, Will};
 use mqtt::{Time, Version};
 use store::{Op, SessionHead, Sid, UnixMillis};
 
-use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::journal::records;
-use store::SessionDetails;
 use crate::worker::parts::groups::handovers::Handover;
 use crate::worker::parts::sent_wills::RestoredWill;
 use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
+use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::exclusive::{self, SessionSource};
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
+use store::SessionDetails;
 
 #[derive(Debug, Default)]
 pub struct Restored {
@@ -145,7 +145,11 @@ impl Shard {
             self.shared.superseded.notify_one();
         }
         let gone_for = self.shared.clock().wall.saturating_sub(detached_at);
-        let history = SessionHistory::restore(details.times.unwrap_or_default(), details.drops, wall_millis().saturating_sub(gone_for));
+        let history = SessionHistory::restore(
+            details.times.unwrap_or_default(),
+            details.drops,
+            wall_millis().saturating_sub(gone_for),
+        );
         let slot = self.insert_session(session, identity, history);
         if let Some(entry) = self.sessions.at_mut(slot) {
             (entry.epoch, entry.will_epoch, entry.move_state) = (epoch, epoch, stay);
@@ -228,7 +232,14 @@ impl Shard {
         };
         let session = Session::restore(client_id, session, [], [], clock.now);
         let identity = records::identity(kept.principal, kept.ip);
-        self.insert_offline(session, identity, SessionDetails::default(), None, (epoch, MoveState::Settled), clock.wall);
+        self.insert_offline(
+            session,
+            identity,
+            SessionDetails::default(),
+            None,
+            (epoch, MoveState::Settled),
+            clock.wall,
+        );
     }
 
     /// The first message after `after` without a body, if the session is still offline.

@@ -18,10 +18,10 @@ use crate::worker::mailbox::command::{Command, QueryPurpose};
 use crate::worker::parts::authorizer::review::{ReviewOutcome, priority};
 use crate::worker::parts::client_log::REVOKED;
 use crate::worker::parts::delayed::DelayedMessage;
-use store::DropCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::reassign::{self, memberships};
 use crate::worker::shard::{Shard, exclusive, handover, observe};
+use store::DropCause;
 
 /// The pause before failed reviews are repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use mqtt::{Metadata, Publisher, Message, Qos, topic};
 use brokerd_access::auth::{CacheView, Identity, RecheckVerdict};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Service, is_delayed, is_will};
@@ -15,6 +14,7 @@ use brokerd_base::router::{
 };
 use brokerd_base::time::wall_nanos;
 use mqtt::message::SharedMessage;
+use mqtt::{Message, Metadata, Publisher, Qos, topic};
 
 use crate::worker::parts::client_log::limit_texts;
 use crate::worker::parts::fan_outs::may_be_sliced;

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Metadata, Message, PacketId, Qos, ReasonCode, topic};
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Counter;
 use brokerd_base::router::Mailboxes;
 use brokerd_base::rulebook::ActiveRules;
 use mqtt::message::SharedMessage;
 use mqtt::packet::AckKind;
+use mqtt::{Message, Metadata, PacketId, Qos, ReasonCode, topic};
 use rules::{Context, Destination, MAX_STEPS, MessageEvent, Output};
 use tokio::sync::oneshot;
 

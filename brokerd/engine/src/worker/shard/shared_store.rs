@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use store::legacy::Form;
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, RelayResult, Relayed, Service};
 use brokerd_base::router::{OnDelivered, Outcome};
 use mqtt::ReasonCode;
 use mqtt::message::SharedMessage;
 use platform::hash::HashMap;
+use store::legacy::Form;
 use store::{Body, Claimed, Op, SessionHead, Sid, StoreError};
 
 use crate::worker::journal::batches::{CommitResult, WaitingReceipts};

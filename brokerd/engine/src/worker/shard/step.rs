@@ -13,10 +13,10 @@ use store::{Op, SessionRecord, Sid, Stamp};
 
 use crate::worker::journal::{Journal, records};
 use crate::worker::parts::unsaved_drops::UnsavedDrops;
-use store::DropCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, evictions, queue_shares};
+use store::DropCause;
 
 /// A step rarely drops messages for several reasons, so the last one stands for all.
 #[cold]

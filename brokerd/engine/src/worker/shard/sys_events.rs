@@ -5,10 +5,10 @@ use std::sync::Arc;
 use mqtt::Message;
 
 use crate::worker::parts::presence::sys_events;
-use mqtt::session::EndCause;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::Shard;
 use crate::worker::shard::pipeline::{self, Origin};
+use mqtt::session::EndCause;
 
 /// `None` while these events are off. `end` is `None` for `connected`.
 pub(super) fn prepare(shard: &Shard, slot: Slot, end: Option<EndCause>) -> Option<Message> {

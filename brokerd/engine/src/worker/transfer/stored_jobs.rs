@@ -10,9 +10,9 @@ use tokio::time::sleep;
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::groups::handovers::UnreadJobs;
-use store::Membership;
 use crate::worker::shard::ended_members;
 use crate::worker::transfer::resume::{PAGE_BYTES, PAGE_SIZE, await_submitted};
+use store::Membership;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqtt::{Tags, Version};
 use brokerd_base::metrics::Counter;
 use brokerd_base::time::Reading;
 use mqtt::message::SharedMessage;
 use mqtt::session::Delivery;
+use mqtt::{Tags, Version};
 use store::{Claim, Op, SessionRecord, Sid, State, Store, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::groups::job_copies::{UnwrittenCopies, WrittenCopies};
-use store::Membership;
 use crate::worker::shard::{clean_members, handover};
 use crate::worker::shared::Shared;
 use crate::worker::workers::{POLL_INTERVAL, Workers};
+use store::Membership;
 
 /// How long a stop waits for the receivers of moving jobs. A job without an answer stays stored, and may arrive twice.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -117,8 +117,7 @@ impl Placeholder {
         for (group, message) in jobs {
             let next_serial = serials.len() as u32 + 1;
             let shared = NonZeroU32::new(*serials.entry(group).or_insert(next_serial));
-            let delivery =
-                Delivery { qos: message.qos, message, retain: false, tags: Tags::default(), shared };
+            let delivery = Delivery { qos: message.qos, message, retain: false, tags: Tags::default(), shared };
             entries.push(records::to_entry(delivery, || clock));
         }
         let record = SessionRecord {
@@ -133,8 +132,8 @@ impl Placeholder {
             next_seq: entries.len() as u64 + 1,
             first_serial: 0,
             serials: serials.len() as u32,
-details: store::SessionDetails::default(),
-};
+            details: store::SessionDetails::default(),
+        };
         let mut record = record.into_placeholder(clock.wall, platform::random());
         let groups: Vec<_> = serials.into_iter().map(|(group, serial)| Membership { group, serial }).collect();
         record.details.former_groups = groups;

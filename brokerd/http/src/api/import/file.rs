@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use http_body_util::{Full, BodyExt};
 use bytes::Bytes;
 use files::users::{DEMOTED, User, UserFile};
+use http_body_util::{BodyExt, Full};
 use hyper::header::CONTENT_TYPE;
 
 use crate::answer::ApiError;
@@ -48,7 +48,6 @@ async fn form_file(body: Bytes, boundary: String) -> Option<Bytes> {
     let (is_named, file) = (field.name() == Some("filename"), field.bytes().await.ok()?);
     (is_named && form.next_field().await.ok()?.is_none()).then_some(file)
 }
-
 
 #[cfg(test)]
 mod tests {
@@ -94,7 +93,11 @@ mod tests {
             ("text/csv", "ann,1234\nbob,x\n", "has no header"),
             ("text/csv", "user_id,password,Password\na,b,1234\n", "the column `Password` is unknown"),
             ("text/csv", "user_id,password,,\na,b,1234,\n", "the column number 3 is unknown"),
-            ("multipart/form-data; boundary=x", "--x\r\nContent-Disposition: form-data; name=\"other\"\r\n\r\n1234\r\n--x--", "the field `filename`"),
+            (
+                "multipart/form-data; boundary=x",
+                "--x\r\nContent-Disposition: form-data; name=\"other\"\r\n\r\n1234\r\n--x--",
+                "the field `filename`",
+            ),
         ] {
             let why = users(kind, body).await.unwrap_err();
             assert!(why.contains(wanted) && !why.contains("1234"), "{body}: {why}");

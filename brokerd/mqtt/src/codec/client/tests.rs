@@ -135,7 +135,8 @@ fn publish_carries_all_subscription_ids() {
     assert_eq!(subscription_ids(read.properties), ids);
     assert!(read.properties.iter().any(|property| property == codec::Property::User("n", "v")));
     out.clear();
-    assert!(subscribe_as(&mut out, 1, id(3), &[("a/#", Qos::AtLeastOnce)]));
+    let one = SubscribeOut { filter: "a/#", qos: Qos::AtLeastOnce, retained: RetainHandling::IfNew, identifier: 1 };
+    assert!(subscribe_one(&mut out, Version::V5, id(3), &one));
     let Packet::Subscribe(read) = codec::decode(Version::V5, &out, &LIMITS).unwrap() else { panic!() };
     assert_eq!(read.subscription_id, Some(1));
 }

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
-use crate::{Tags, Message, Qos, Time, Version};
 use crate::session::{Change, Delivery, Outputs, Priorities, Session, SessionLimits, Tally};
+use crate::{Message, Qos, Tags, Time, Version};
 
 fn history(max_bytes: u64) -> Session {
     let mut session = Session::new("h".into(), Version::V5, 1, Time(0));

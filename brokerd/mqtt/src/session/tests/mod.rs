@@ -25,9 +25,9 @@ mod wire;
 
 use std::sync::Arc;
 
-use crate::{Tags, Qos, Time};
 use super::*;
 use crate::codec::{Limits, Violation};
+use crate::{Qos, Tags, Time};
 use packets::Connect;
 
 fn server() -> ServerLimits {

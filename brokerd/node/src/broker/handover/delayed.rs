@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use store::legacy::Form;
 use brokerd_base::boxed;
+use store::legacy::Form;
 use store::{Delayed, decode_delayed_file, encode_delayed_file};
 
 use super::{Answer, Handover, Item};

@@ -39,7 +39,8 @@ fn other_nodes(handover: &Handover) -> Vec<String> {
 }
 
 async fn await_answers_of(handover: Arc<Handover>, node: String) {
-    while handover.send(&node, Item::AwaitAnswers(<_>::default())).await != Answer::Taken && other_nodes(&handover).contains(&node)
+    while handover.send(&node, Item::AwaitAnswers(<_>::default())).await != Answer::Taken
+        && other_nodes(&handover).contains(&node)
     {
         sleep(RETRY_DELAY).await;
     }

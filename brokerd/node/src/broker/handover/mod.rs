@@ -9,21 +9,19 @@ mod superseded;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use proto::peer::handover::Item;
-use proto::peer::{Handover as Request, Call};
 use brokerd_base::registry::{Boxed, ClusterRegistry};
 use brokerd_base::time::NodeClock;
 use brokerd_cluster::{Cluster, RequestHandler};
 use brokerd_engine::worker::Workers;
 use bytes::Bytes;
+use proto::peer::handover::Item;
+use proto::peer::{Call, Handover as Request};
 
 use super::NodeParts;
 
 /// The receiver may first have to read a long queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(300);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-
-
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Answer {

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::claims::Mark;
-use proto::peer::Retraction;
 use brokerd_base::boxed;
 use brokerd_base::metrics::Counter;
 use brokerd_engine::worker::{RefusedIds, Workers};
 use mqtt::MessageId;
+use proto::claims::Mark;
+use proto::peer::Retraction;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,8 +24,6 @@ const MAX_RETRY_TIME: Duration = Duration::from_secs(600);
 /// A fenced node refuses all its waiting publications, and has no peers until it has joined again. If a peer retracted
 /// only the first of them, their repeats would follow the later ones.
 const ABSENCE_GRACE: Duration = Duration::from_secs(1);
-
-
 
 /// Runs until it is dropped.
 pub(in crate::broker) async fn retract_late_refusals(workers: Workers, peers: Option<Arc<Handover>>) {
@@ -79,9 +77,8 @@ impl PeerSenders {
 async fn send_to_peer(handover: Arc<Handover>, node: String, mut waiting: mpsc::Receiver<Waiting>) {
     let mut ids = Vec::new();
     while waiting.recv_many(&mut ids, MAX_WAITING).await > 0 {
-        let send = || {
-            handover.send(&node, Item::Retraction(Retraction { ids: ids.iter().map(|(id, _)| id.clone()).collect() }))
-        };
+        let send =
+            || handover.send(&node, Item::Retraction(Retraction { ids: ids.iter().map(|(id, _)| *id).collect() }));
         if !repeat_until_taken(send).await {
             Counter::RetractionsMissed.count_in_process(ids.len() as u64);
         }

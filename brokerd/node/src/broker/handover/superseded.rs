@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::QueuePage;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::boxed;
 use brokerd_engine::worker::{Successor, SupersededSession};
 use mqtt::MessageId;
 use parking_lot::Mutex;
 use platform::hash::HashSet;
+use proto::peer::QueuePage;
 use store::{Body, Stored, successor_id};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -27,7 +27,6 @@ const MAX_IDLE_DELAY: Duration = Duration::from_secs(60);
 const ALARM_DELAY: Duration = Duration::from_secs(60);
 /// A forgotten merge reads its queue again.
 const MAX_OPEN_MERGES: usize = 4 * MAX_CONCURRENT;
-
 
 /// The messages that each receiving session has, from one page to the next.
 #[derive(Default)]
@@ -182,10 +181,10 @@ impl Handover {
     }
 }
 
-fn encode(stored: &Stored) -> Vec<u8> {
+fn encode(stored: &Stored) -> bytes::Bytes {
     let mut bytes = Vec::new();
     store::encode_entry(&stored.entry, &mut bytes);
-    bytes
+    bytes.into()
 }
 
 fn decode(bytes: &[u8], seq: u64, clock_offset: i64) -> Option<Stored> {

@@ -15,8 +15,8 @@ use brokerd_engine::worker::Workers;
 use store::archive::{ArchiveError, SkippedSessions, check};
 use tokio::time::Instant;
 
-use crate::broker::{Origin, NodeParts, StartOptions, certificates, persistence};
 use super::{CHECKED_FILE, Importer, PAGE_SIZE, PARTIAL_FILE, StagedImport, not_empty_error, run_blocking};
+use crate::broker::{NodeParts, Origin, StartOptions, certificates, persistence};
 
 /// An archive that could not be finished at a start.
 const FAILED_FILE: &str = "import.failed";

@@ -133,12 +133,7 @@ impl Member {
     pub(in crate::broker) async fn report_inventory(&self) -> QueryInventory {
         let mut reply = QueryInventory::default();
         for (item, count) in self.inventory().await.0 {
-            let row = QueryInventoryItem {
-                name: item.name(),
-                count,
-                fails_drain: self.fails_drain(&item),
-                ..QueryInventoryItem::default()
-            };
+            let row = QueryInventoryItem { name: item.name(), count, fails_drain: self.fails_drain(&item) };
             reply.items.push(row);
         }
         reply

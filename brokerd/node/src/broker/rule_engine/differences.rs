@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use brokerd_admin::grpc::Asker;
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_base::rulebook::{Origin, Rulebook};
@@ -10,7 +11,6 @@ use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AskPart, AskRequest, NodeAnswer, NodeQuestion, Nothing};
-use aws_lc_rs::digest::{Context, SHA256};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 

@@ -12,11 +12,9 @@ use brokerd_base::rulebook::Rulebook;
 use rules::Definition;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::tables::Table;
-use crate::broker::tables;
 use super::Rules;
-
-
+use crate::broker::tables;
+use crate::broker::tables::Table;
 
 /// Reads the stored rules of this node, if it ever had one.
 pub(crate) async fn open(table: &Identities, data_dir: &Path) -> anyhow::Result<()> {
@@ -43,9 +41,6 @@ pub(crate) async fn load(table: &Identities, rulebook: &Arc<Rulebook>) {
     let compile = move || rulebook.set_stored(table.rules().into_iter().map(definition).collect());
     let _ = brokerd_base::blocking(compile).await; // a panic there is already in the log
 }
-
-
-
 
 /// Weak, because the table holds it.
 struct TableObserver(Weak<Rules>);

@@ -67,19 +67,17 @@ impl Outcome {
 }
 
 fn node_result(node: &str, state: &str, why: String) -> QueryNodeResult {
-    let result =
-        QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why, ..QueryNodeResult::default() };
-    result
+    let result = QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why };
+    QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why, ..QueryNodeResult::default() }
 }
 
 pub(super) fn node_text(node: &str, text: impl Into<String>) -> QueryNodeText {
-    let row = QueryNodeText { node: node.to_owned(), text: text.into(), ..QueryNodeText::default() };
-    row
+    let row = QueryNodeText { node: node.to_owned(), text: text.into() };
+    QueryNodeText { node: node.to_owned(), text: text.into(), ..QueryNodeText::default() }
 }
 
 fn refusal(kind: Refusal, problems: Vec<QueryNodeText>) -> QueryConfigChanged {
-    let changed = QueryConfigChanged { refusal: kind.into(), problems, ..QueryConfigChanged::default() };
-    changed
+    QueryConfigChanged { refusal: kind.into(), problems, ..QueryConfigChanged::default() }
 }
 
 impl StoredConfig {
@@ -132,8 +130,7 @@ impl StoredConfig {
             deletes_data: draft.deletes_data,
         };
         let request = Request::Check(drafts.iter().map(proposal).collect());
-        let others =
-            self.other_members().into_iter().filter(|it| !change.is_forced && can_answer(it));
+        let others = self.other_members().into_iter().filter(|it| !change.is_forced && can_answer(it));
         let verdicts = self.ask_these(others.collect(), &request, CHECK_TIMEOUT).await;
         let census = self.census(&verdicts);
         if let Some(why) = drafts.iter().find_map(|(unit, draft)| census.why_not_deletable(unit, draft)) {
@@ -205,7 +202,8 @@ impl StoredConfig {
 
     /// Leaves out a unit whose row has changed since its draft.
     async fn store(&self, drafts: &Drafts, author: &str) -> (Vec<Written>, NodeResults) {
-        let keys: Vec<Key> = drafts.keys().filter_map(|unit| Key::new(brokerd_access::identities::Kind::Setting, unit).ok()).collect();
+        let keys: Vec<Key> =
+            drafts.keys().filter_map(|unit| Key::new(brokerd_access::identities::Kind::Setting, unit).ok()).collect();
         let write = |key: &Key, row: &mut Row, stamp: Stamp| {
             let draft = drafts.get(&*key.name).ok_or(orders::Refusal::Unknown)?;
             if row.about.as_ref().map_or(0, |about| Versions::parse(&about.definition).id()) != draft.old.id() {

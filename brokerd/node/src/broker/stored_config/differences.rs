@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use brokerd_admin::grpc::{Asker, Reloading};
 use brokerd_base::alarms::{AlarmCause, Board, Description};
 use brokerd_config::stored::differing_keys;
@@ -12,7 +13,6 @@ use proto::admin::ask_part::Part;
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
 use proto::admin::{AskRequest, NodeAnswer, NodeQuestion, Nothing};
-use aws_lc_rs::digest::{SHA256, digest};
 use tokio::time::Instant;
 
 use super::StoredConfig;
@@ -92,4 +92,3 @@ fn keys_alarm(node: &str, keys: &[String]) -> Option<AlarmCause> {
     );
     (!keys.is_empty()).then(|| AlarmCause::warning("config_differs", node, what, "brokerctl conf diff"))
 }
-

@@ -188,10 +188,6 @@ impl UnitsInForce {
         self.current.lock().deletions.contains(tenant)
     }
 
-    pub(super) fn has_values(&self) -> bool {
-        self.current.lock().versions.values().any(|current| current.value.is_some())
-    }
-
     pub(in crate::broker) fn settings(&self) -> Vec<Setting> {
         let mut all = self.effective().settings();
         let current = self.current.lock();

@@ -190,9 +190,14 @@ fn shown_version(unit: &str, Version { number, id, author, value, .. }: Version)
         at: id / 1000,
         author,
         value: value.map(|value| shown(unit, &value).to_string()).unwrap_or_default(),
-        ..QueryUnitVersion::default()
     };
-    version
+    QueryUnitVersion {
+        number,
+        at: id / 1000,
+        author,
+        value: value.map(|value| shown(unit, &value).to_string()).unwrap_or_default(),
+        ..QueryUnitVersion::default()
+    }
 }
 
 impl ConfigControl for StoredConfig {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::Call;
 use brokerd_base::registry::Boxed;
 use brokerd_cluster::{Member, MemberState};
 use prost::Message;
 use proto::admin::query_reply::Answer;
 use proto::admin::query_request::Question;
 use proto::admin::{QueryReply, QueryRequest};
+use proto::peer::Call;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -118,8 +118,7 @@ impl StoredConfig {
             // In a task of its own, because a timeout must not end it halfway.
             return tokio::spawn(self.answer_peer(request)).await.map_err(|_| AskError::NoAnswer);
         };
-        let query =
-            QueryRequest { question: Some(Question::ConfigPeer(encode(&request))), ..QueryRequest::default() };
+        let query = QueryRequest { question: Some(Question::ConfigPeer(encode(&request))), ..QueryRequest::default() };
         let reply = cluster.ask(&member.name, Call::Query(query.into()), timeout).await;
         match QueryReply::decode(reply.map_err(|_| AskError::NoAnswer)?).ok().and_then(|reply| reply.answer) {
             Some(Answer::ConfigPeer(bytes)) => Ok(bytes),

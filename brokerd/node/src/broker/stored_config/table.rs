@@ -9,13 +9,12 @@ use brokerd_base::registry::Boxed;
 use brokerd_cluster::Cluster;
 use tokio_util::sync::CancellationToken;
 
-use crate::broker::tables::Table;
-use crate::broker::tables;
 use crate::broker::reload::Reloader;
+use crate::broker::tables;
+use crate::broker::tables::Table;
 
 /// It exists only if the node has ever had a stored unit.
 const DIRECTORY: &str = "settings.brokerd";
-
 
 pub(in crate::broker) async fn open(table: &Identities, data_dir: &Path) -> anyhow::Result<()> {
     let directory = data_dir.join(DIRECTORY);
@@ -26,9 +25,6 @@ pub(in crate::broker) async fn open(table: &Identities, data_dir: &Path) -> anyh
     table.open_on_demand(directory);
     Ok(())
 }
-
-
-
 
 /// Exchanges missed changes with the other nodes until `stop`. Then writes the changes that the disk has refused.
 pub(in crate::broker) async fn run_sync(table: Identities, cluster: Option<Cluster>, stop: CancellationToken) {

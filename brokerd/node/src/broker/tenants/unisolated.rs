@@ -67,7 +67,9 @@ impl<'a> OpenChoices<'a> {
     }
 
     fn add_retained(&mut self, retained: &Retained) {
-        let Some(message) = retained.message.as_ref().filter(|message| !message.metadata().is_rule_output) else { return };
+        let Some(message) = retained.message.as_ref().filter(|message| !message.metadata().is_rule_output) else {
+            return;
+        };
         let tenant = message.tenant();
         if !tenant.is_empty() && self.roots.tenant_of(&retained.topic) != Some(tenant) {
             self.add_mountpoints(|scope| scope.serves(tenant));

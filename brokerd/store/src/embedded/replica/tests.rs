@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use mqtt::{Tags, Message, MessageId, Qos};
+use mqtt::{Message, MessageId, Qos, Tags};
 
 use super::held::{ChunkAck, Replica, ReplicaStore};
 use super::outgoing::{Outgoing, Progress, RowChunk};

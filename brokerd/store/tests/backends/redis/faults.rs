@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Tags, Message, PacketId, Qos, Version};
+use mqtt::{Message, PacketId, Qos, Tags, Version};
 use parking_lot::Mutex;
 use store::contract::redis::Server;
 use store::{
@@ -208,8 +208,8 @@ async fn full_redis_refuses_only_additions() {
         next_seq: 3,
         first_serial: 0,
         serials: 0,
-details: store::SessionDetails::default(),
-};
+        details: store::SessionDetails::default(),
+    };
     let packet_id = PacketId::MIN;
     let mixed = [
         enqueue(one, 3),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mqtt::{Tags, Message, PacketId, Qos};
+use mqtt::{Message, PacketId, Qos, Tags};
 use store::{Body, Entry};
 
 use super::*;

@@ -18,9 +18,9 @@ use platform::hash::QualityState;
 use self::table::{Event, Table};
 use crate::listener::{Connected, Listener};
 use crate::worker::parts::client_log::{ClientInfo, close_reason};
-use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
+use mqtt::session::EndCause;
 
 /// Longer reasons and user names are cut.
 const MAX_TEXT_BYTES: usize = 250;

@@ -30,7 +30,8 @@ mod tests {
     fn job_without_a_key_has_that_of_its_publisher() {
         let job = Message::new("t", &[], b"x");
         assert_eq!(read(&job), 0);
-        let named = Arc::new(job.with_metadata(Metadata::of(Some(Publisher { client_id: "pump", username: None }), "")));
+        let named =
+            Arc::new(job.with_metadata(Metadata::of(Some(Publisher { client_id: "pump", username: None }), "")));
         assert!(Arc::ptr_eq(&attach(&named, publisher_key("pump")), &named));
         let keyed = attach(&named, 7);
         assert_eq!((read(&keyed), keyed.publisher()), (7, named.publisher()));

@@ -12,9 +12,9 @@ use store::SessionRecord;
 
 use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
-use store::Membership;
 use crate::worker::sessions::side_lists::SideLists;
 use crate::worker::sessions::table::{SessionHandle, Slot};
+use store::Membership;
 
 /// With a hash strategy, a member keeps its share until it has received nothing in this many checks.
 const MAX_IDLE_CHECKS: u8 = 5;

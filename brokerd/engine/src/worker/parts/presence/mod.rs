@@ -8,18 +8,18 @@ pub(crate) mod sys_events;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mqtt::{Metadata, Message, MessageId, Qos};
 use brokerd_base::metrics::Counters;
 use brokerd_base::registry::{ClientEvent, Epoch, EventDetails, LastWill, event_id, last_event_key, order_text};
 use brokerd_base::router::derived_key;
 use brokerd_base::time::wall_millis;
 use brokerd_config::HIDDEN_EVENTS;
 use mqtt::session::{Closing, Will};
+use mqtt::{Message, MessageId, Metadata, Qos};
 
 use crate::worker::parts::client_log::close_reason;
 use crate::worker::parts::presence::order::EventOrder;
-use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
+use mqtt::session::EndCause;
 
 /// Seconds in which a client of a failed node can reconnect without causing a `disconnected` event.
 pub(crate) const RECONNECT_GRACE_SECS: u32 = 3;

@@ -13,4 +13,3 @@ pub(super) fn to_json(identity: &Identity) -> Option<String> {
     let fields: Map<_, _> = all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
     (!fields.is_empty()).then(|| Value::Object(fields).to_string())
 }
-

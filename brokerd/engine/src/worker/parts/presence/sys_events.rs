@@ -4,8 +4,8 @@ use brokerd_base::time::wall_millis;
 use mqtt::Message;
 use serde_json::json;
 
-use mqtt::session::EndCause;
 use crate::worker::sessions::entry::Entry;
+use mqtt::session::EndCause;
 
 /// `end` is `None` for `connected`. The client must still have its connection.
 pub(crate) fn message(node: &str, entry: &Entry, end: Option<EndCause>) -> Option<Message> {

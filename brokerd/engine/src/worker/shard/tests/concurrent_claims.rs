@@ -77,8 +77,15 @@ fn starting_node_transfers_session_without_will() {
             clock.wall,
         );
     });
-    let fetch =
-        Fetch { client_id: "panel".into(), epoch: Epoch(2), after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() };
+    let fetch = Fetch {
+        client_id: "panel".into(),
+        epoch: Epoch(2),
+        after: 0,
+        is_head: true,
+        is_drained: false,
+        offset: 0,
+        form: <_>::default(),
+    };
     assert!(matches!(node.runtime.block_on(node.workers.fetch_page(fetch)), Fetched::Page(_)));
     node.call(node.worker_of("panel"), |_| ()); // everything that it published is on its way
     assert_eq!(watcher.until_pong(), [""; 0]);

@@ -1,7 +1,7 @@
 //! Revoked permissions, and the messages that are already queued for the affected clients.
 
-use mqtt::Tags;
 use brokerd_base::metrics::Counter;
+use mqtt::Tags;
 use mqtt::packet::Subscription;
 use mqtt::session::Delivery;
 use store::{Settings, Store, Stored};

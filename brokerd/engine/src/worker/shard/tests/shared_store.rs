@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use mqtt::{Tags, Message, MessageId};
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{self, Boxed, Epoch, Grant, Loss, Refusal, RelayResult, Relayed};
+use mqtt::{Message, MessageId, Tags};
 use store::{Batch, Body, Claim, Entry, Op, Settings, Store};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -23,8 +23,7 @@ async fn enqueue_on_other_node(store: &Store, text: &[u8], sequence: u64) {
     message.qos = Q1;
     message.id = MessageId { origin: 9, worker: 0, sequence };
     let body = Body::Inline(Arc::new(message));
-    let entry =
-        Entry { qos: Q1, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
+    let entry = Entry { qos: Q1, retain: false, tags: Tags::default(), shared: None, expires_at: None, body };
     // The number that this node would assign next.
     let seq = head.queue.last().map_or(1, |last| last.seq + 1);
     let ops = vec![Op::Enqueue { sid, epoch, seq, entry }];

@@ -85,7 +85,15 @@ fn is_unknown_client(shard: &Shard, client_id: &str) -> bool {
 }
 
 fn new_fetch(Owned { client_id, epoch, .. }: &Owned, after: u64, is_head: bool) -> Fetch {
-    Fetch { client_id: client_id.clone(), epoch: *epoch, after, is_head, is_drained: false, offset: 0, form: <_>::default() }
+    Fetch {
+        client_id: client_id.clone(),
+        epoch: *epoch,
+        after,
+        is_head,
+        is_drained: false,
+        offset: 0,
+        form: <_>::default(),
+    }
 }
 
 impl BatchMove {

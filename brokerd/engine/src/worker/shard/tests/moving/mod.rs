@@ -4,11 +4,11 @@ mod late;
 mod leaving;
 mod overlap;
 
-use mqtt::{Tags, Message, MessageId};
 use brokerd_base::registry::{Boxed, Claim, Epoch, Fetch, Fetched, Grant, MovingMessage, MovingPage, Refusal};
 use mqtt::message::SharedMessage;
 use mqtt::packet::SubscriptionOptions;
 use mqtt::session::Granted;
+use mqtt::{Message, MessageId, Tags};
 use parking_lot::Mutex;
 use store::{Body, Entry, SessionRecord, Settings, Store};
 
@@ -167,8 +167,8 @@ pub(super) fn session(client_id: &str) -> SessionRecord {
         next_seq: 1,
         first_serial: 0,
         serials: 0,
-details: store::SessionDetails::default(),
-}
+        details: store::SessionDetails::default(),
+    }
 }
 
 fn subscribed(client_id: &str) -> SessionRecord {
@@ -207,5 +207,13 @@ fn fetch_page(node: &Node, fetch: Fetch) -> Fetched {
 
 fn first_page_fetch(epoch: u64) -> Fetch {
     let client_id = "panel".into();
-    Fetch { client_id, epoch: Epoch(epoch), after: 0, is_head: true, is_drained: false, offset: 0, form: <_>::default() }
+    Fetch {
+        client_id,
+        epoch: Epoch(epoch),
+        after: 0,
+        is_head: true,
+        is_drained: false,
+        offset: 0,
+        form: <_>::default(),
+    }
 }
