@@ -91,8 +91,8 @@ fn a_session_that_was_written_without_an_address_is_read() {
     let record = SessionRecord { ip: None, ..session() };
     encode_session(&record, &mut old);
     encode_session(&session(), &mut new);
-    assert_eq!((old[0], decode_session(&old)), (1, Ok(record)));
-    let address = [&[2][..], &[0; 10], &[0xFF, 0xFF, 127, 0, 0, 1]].concat();
+    assert_eq!((old[0], decode_session(&old)), (3, Ok(record)));
+    let address = [&[4][..], &[0; 10], &[0xFF, 0xFF, 127, 0, 0, 1]].concat();
     assert_eq!(new, [&address[..], &old[1..]].concat(), "it comes first, and nothing else changes");
 }
 
@@ -123,7 +123,7 @@ const IDS_FLAG: u8 = 1 << 5;
 #[test]
 fn the_bytes_of_version_1_do_not_change() {
     let mut bytes = Vec::new();
-    encode_entry(&entries()[2], &mut bytes);
+    encode_entry_as(&entries()[2], crate::legacy::Form::Legacy, &mut bytes);
     let expected = [
         &[1, 0b0111_1110][..],
         &[0xFF; 8],
@@ -134,4 +134,21 @@ fn the_bytes_of_version_1_do_not_change() {
     ]
     .concat();
     assert_eq!(bytes, expected);
+}
+
+#[test]
+fn the_bytes_of_version_3_do_not_change() {
+    let (message, mut bytes) = (Message::from_parts("t", mqtt::Metadata::of(None, "a"), &[1, 1], b"x"), Vec::new());
+    let tags = Tags::Receipt(mqtt::Receipt { id: 5, at: 6, qos: Qos::ExactlyOnce }.into());
+    let entry = Entry { tags, body: Body::Inline(message.into()), ..entries().remove(1) };
+    encode_entry(&entry, &mut bytes);
+    let expected = [&[3, 0b1000_0001][..], &[0; 15], &[5, 6, 2], &[3, 0b1000], &[0; 18], b"\x01t\x02\x01\x01\x04\x03\0\x01ax"];
+    assert_eq!((decode_entry(&bytes), bytes), (Ok(entry), expected.concat()));
+
+    let times = crate::SessionTimes { created_at: 1, connected_at: 2, disconnected_at: 3, end_cause: None };
+    let details = crate::SessionDetails { user_stamp: Some(7), times: Some(times), ..crate::SessionDetails::default() };
+    let mut bytes = Vec::new();
+    encode_session(&SessionRecord { ip: None, will: None, details, ..session() }, &mut bytes);
+    let fields = b"\x03\x13\x04pump\x05\xff\xff\xff\xff\x0f\x90\x03\x01\x02\x0c\x02me\x01\x03a/+\x2d\x05\x06";
+    assert_eq!(bytes, [&fields[..], &[8, 7], &[10, 1, 2, 3, 0], &[0]].concat());
 }
