@@ -142,7 +142,8 @@ fn the_bytes_of_version_3_do_not_change() {
     let tags = Tags::Receipt(mqtt::Receipt { id: 5, at: 6, qos: Qos::ExactlyOnce }.into());
     let entry = Entry { tags, body: Body::Inline(message.into()), ..entries().remove(1) };
     encode_entry(&entry, &mut bytes);
-    let expected = [&[3, 0b1000_0001][..], &[0; 15], &[5, 6, 2], &[3, 0b1000], &[0; 18], b"\x01t\x02\x01\x01\x04\x03\0\x01ax"];
+    let expected =
+        [&[3, 0b1000_0001][..], &[0; 15], &[5, 6, 2], &[3, 0b1000], &[0; 18], b"\x01t\x02\x01\x01\x04\x03\0\x01ax"];
     assert_eq!((decode_entry(&bytes), bytes), (Ok(entry), expected.concat()));
 
     let times = crate::SessionTimes { created_at: 1, connected_at: 2, disconnected_at: 3, end_cause: None };
