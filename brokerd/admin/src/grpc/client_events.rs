@@ -19,21 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_EVENTS: usize = 200;
 
 fn missing_node(node: &str, why: impl Into<String>) -> QueryNodeText {
-    let text = QueryNodeText { node: node.to_owned(), text: why.into() };
-    QueryNodeText { node: node.to_owned(), text: why.into(), ..QueryNodeText::default() }
+    QueryNodeText { node: node.to_owned(), text: why.into() }
 }
 
 fn event_row(node: &str, event: ConnectionEvent) -> QueryClientEvent {
-    let row = QueryClientEvent {
-        at: event.at,
-        count: event.count.into(),
-        node: node.to_owned(),
-        event: event.event.to_owned(),
-        address: event.address,
-        listener: event.listener,
-        reason: event.reason,
-        cause: event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default(),
-    };
     QueryClientEvent {
         at: event.at,
         count: event.count.into(),
@@ -43,7 +32,6 @@ fn event_row(node: &str, event: ConnectionEvent) -> QueryClientEvent {
         listener: event.listener,
         reason: event.reason,
         cause: event.cause.map(|cause| cause.name().to_owned()).unwrap_or_default(),
-        ..QueryClientEvent::default()
     }
 }
 

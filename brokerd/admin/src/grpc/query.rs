@@ -223,14 +223,6 @@ async fn rebalance(this: &ThisNode, part: &proto::admin::QueryRebalance) -> Resu
 }
 
 fn refusal_row(refused: RefusedRequest) -> QueryRefusal {
-    let row = QueryRefusal {
-        at: refused.at,
-        count: refused.count,
-        action: refused.action.into(),
-        topic: refused.topic.into(),
-        result: refused.result.into(),
-        cause: refused.cause.into(),
-    };
     QueryRefusal {
         at: refused.at,
         count: refused.count,
@@ -238,6 +230,5 @@ fn refusal_row(refused: RefusedRequest) -> QueryRefusal {
         topic: refused.topic.into(),
         result: refused.result.into(),
         cause: refused.cause.into(),
-        ..QueryRefusal::default()
     }
 }

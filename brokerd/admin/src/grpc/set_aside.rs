@@ -146,8 +146,7 @@ impl OpenStore {
 }
 
 fn to_row(store: SetAsideStore) -> QueryStore {
-    let row = QueryStore { bytes: store.bytes(), since: store.since, reason: store.reason, id: store.id };
-    QueryStore { bytes: store.bytes(), since: store.since, reason: store.reason, id: store.id, ..QueryStore::default() }
+    QueryStore { bytes: store.bytes(), since: store.since, reason: store.reason, id: store.id }
 }
 
 fn alarm(node: &str, stores: &[QueryStore]) -> Option<AlarmCause> {

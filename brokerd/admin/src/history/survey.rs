@@ -45,8 +45,7 @@ impl Survey {
 impl Histories {
     /// All histories of the cluster. One that is unavailable has no node.
     pub async fn list(self: &Arc<Self>) -> QueryHistories {
-        let list = QueryHistories { rows: self.survey(|_| false).await.into_rows() };
-        QueryHistories { rows: self.survey(|_| false).await.into_rows(), ..QueryHistories::default() }
+        QueryHistories { rows: self.survey(|_| false).await.into_rows() }
     }
 
     /// Stops waiting for further nodes once the answers are enough.

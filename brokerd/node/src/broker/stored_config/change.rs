@@ -67,13 +67,11 @@ impl Outcome {
 }
 
 fn node_result(node: &str, state: &str, why: String) -> QueryNodeResult {
-    let result = QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why };
-    QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why, ..QueryNodeResult::default() }
+    QueryNodeResult { node: node.to_owned(), state: state.to_owned(), why }
 }
 
 pub(super) fn node_text(node: &str, text: impl Into<String>) -> QueryNodeText {
-    let row = QueryNodeText { node: node.to_owned(), text: text.into() };
-    QueryNodeText { node: node.to_owned(), text: text.into(), ..QueryNodeText::default() }
+    QueryNodeText { node: node.to_owned(), text: text.into() }
 }
 
 fn refusal(kind: Refusal, problems: Vec<QueryNodeText>) -> QueryConfigChanged {

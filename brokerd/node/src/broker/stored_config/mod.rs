@@ -185,18 +185,11 @@ impl StoredConfig {
 }
 
 fn shown_version(unit: &str, Version { number, id, author, value, .. }: Version) -> QueryUnitVersion {
-    let version = QueryUnitVersion {
-        number,
-        at: id / 1000,
-        author,
-        value: value.map(|value| shown(unit, &value).to_string()).unwrap_or_default(),
-    };
     QueryUnitVersion {
         number,
         at: id / 1000,
         author,
         value: value.map(|value| shown(unit, &value).to_string()).unwrap_or_default(),
-        ..QueryUnitVersion::default()
     }
 }
 
