@@ -10,6 +10,7 @@ use crate::{Metadata, Publisher, Qos, Receipt};
 const CLIENT_ID: &str = "clientid";
 const USERNAME: &str = "username";
 const TENANT: &str = "tenant";
+const CLIENT_SCOPE: &str = "scope";
 /// The id in hexadecimal, the time and the QoS. Empty for a dead letter.
 const RECEIPT: &str = "receipt";
 /// The identifier and the two lengths of a user property.
@@ -17,7 +18,7 @@ const PROPERTY_OVERHEAD: usize = 5;
 
 /// The header and the message's own properties.
 pub(crate) fn prepend(delivery: &Delivery) -> Vec<u8> {
-    let (Metadata { publisher, tenant, .. }, own) = (delivery.message.metadata(), delivery.message.properties());
+    let (Metadata { publisher, tenant, client_scope, .. }, own) = (delivery.message.metadata(), delivery.message.properties());
     let (mut out, mut receipt) = (Vec::with_capacity(128 + own.len()), String::with_capacity(56));
     if let Some(Receipt { id, at, qos }) = delivery.tags.receipt() {
         let _ = write!(receipt, "{id:x} {at} {}", qos as u8); // writing to a string cannot fail
@@ -26,6 +27,7 @@ pub(crate) fn prepend(delivery: &Delivery) -> Vec<u8> {
         (CLIENT_ID, publisher.map(|it| it.client_id)),
         (USERNAME, publisher.and_then(|it| it.username)),
         (TENANT, Some(tenant).filter(|it| !it.is_empty())),
+        (CLIENT_SCOPE, client_scope),
         (RECEIPT, Some(&receipt)),
     ];
     for (name, value) in fields {
@@ -46,6 +48,7 @@ pub fn split(encoded: &[u8]) -> (Metadata<'_>, Option<Receipt>, &[u8]) {
             CLIENT_ID => metadata.publisher = Some(Publisher { client_id: value, username: None }),
             USERNAME if let Some(publisher) = &mut metadata.publisher => publisher.username = Some(value),
             TENANT => metadata.tenant = value,
+            CLIENT_SCOPE => metadata.client_scope = Some(value),
             RECEIPT => return (metadata, parse_receipt(value), &encoded[length..]),
             _ => break,
         }
@@ -72,8 +75,9 @@ mod tests {
             .for_each(|(name, value)| put_user_property(&mut forged, name, value));
         let receipt = Receipt { id: u128::MAX / 3, at: 4_102_444_800_000, qos: Qos::ExactlyOnce };
         let named = Metadata::of(Some(Publisher { client_id: "pump", username: Some("") }), "acme");
+        let event = Metadata { client_scope: Some(r#"{"tenant":"acme"}"#), ..Metadata::default() };
         for (metadata, tags) in
-            [(Metadata::default(), crate::Tags::default()), (named, crate::Tags::Receipt(receipt.into()))]
+            [(Metadata::default(), crate::Tags::default()), (event, crate::Tags::default()), (named, crate::Tags::Receipt(receipt.into()))]
         {
             let message = Message::from_parts("t", metadata, &forged, b"x").into();
             let delivery = Delivery { message, qos: Qos::AtLeastOnce, retain: false, tags, shared: None };

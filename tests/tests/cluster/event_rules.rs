@@ -36,10 +36,10 @@ async fn message_events_know_the_other_nodes() {
         subscriber.receive().await;
         assert_eq!(observer.receive().await.text(), format!("message.acked device {topic} n2"));
     }
-    // The name of its publisher would make this message too large for the other node.
+    // The name of its publisher does not count for the largest packet.
     device.publish("t", &[b'x'; 4085], 1).await;
     subscriber.receive().await;
-    assert_eq!(observer.receive().await.text(), "message.acked subscriber t n2");
+    assert_eq!(observer.receive().await.text(), "message.acked device t n2");
     tests::wait::eventually(CONVERGE_TIMEOUT, "the nodes know each other's routes", async || {
         device.publish("nobody", b"x", 1).await;
         let count = metric(&cluster.nodes[0], "messages.dropped.no_subscribers").await;

@@ -147,7 +147,7 @@ fn last_peers_are_remembered() {
 fn members_are_remembered_until_a_leave() {
     let parent = parent();
     let reopened = || DataDir::open(parent.path()).unwrap();
-    assert_eq!(reopened().members(), [], "earlier releases wrote no such file");
+    assert_eq!(reopened().members(), []);
     let longest =
         |n| (format!("{n:064}"), "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff%4294967295]:65535".parse().unwrap());
     let members: Vec<_> = (0..128).map(longest).collect();

@@ -288,7 +288,7 @@ async fn other_gossip_versions_are_members() {
     a.wait_alive(&["a", "b"]).await;
     let said = |chitchat: &mut chitchat::Chitchat| {
         chitchat.self_node_state().set("of-a-later-version", "whatever it means");
-        chitchat.self_node_state().delete(KEY_SECRETS); // missing in an earlier version
+        chitchat.self_node_state().delete(KEY_SECRETS);
     };
     b.gossip.chitchat.as_ref().unwrap().with_chitchat(said).await;
     let members = a.wait_for("that it tells of no secrets", |members| members["b"].secrets.is_empty()).await;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use brokerd_base::router::Outbound;
 use bytes::Bytes;
 use mqtt::MessageId;
-use prost::Message as _;
 use proto::peer::{Call, Copies};
 use tokio::time::{Instant, sleep, timeout};
 

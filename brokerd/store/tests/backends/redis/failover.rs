@@ -63,7 +63,7 @@ async fn later_process_wins_on_new_primary() {
     let older = server.tell("GET {brokerd}:process:a").lines().nth(1).unwrap().to_owned();
     now.fence("a").await.unwrap();
     let sid = now.claim(&claim("one")).await.unwrap().sid;
-    // Simulates a replica that was promoted before it received the later process, or that an older brokerd wrote to.
+    // Simulates a replica that was promoted before it received the later process.
     for known in [&*older, "0123456789abcdef", ""] {
         server.tell(
             if known.is_empty() {
