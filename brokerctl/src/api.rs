@@ -107,9 +107,18 @@ impl Api {
         Ok(AnswerStream { stream, endpoint: self.endpoint.clone(), timeout: self.timeout, summary: None })
     }
 
-    /// Queries `node`, else the node of `--node`, else the connected one. `None` if its version does not support the
-    /// query.
+    /// Queries `node`, else the node of `--node`, else the connected one.
     pub(crate) async fn query(
+        &mut self,
+        node: Option<String>,
+        question: query_request::Question,
+    ) -> Result<query_reply::Answer, Failure> {
+        let answer = self.query_if_supported(node, question).await?;
+        answer.ok_or_else(|| Failure::Failed("the node does not support this: use the brokerctl of its release".into()))
+    }
+
+    /// `None` if the node lacks the feature.
+    pub(crate) async fn query_if_supported(
         &mut self,
         node: Option<String>,
         question: query_request::Question,

@@ -170,7 +170,7 @@ pub(crate) async fn list_inventory(
     node: &str,
     is_selected: fn(&QueryInventoryItem) -> bool,
 ) -> Result<Option<String>, Failure> {
-    let answer = api.query(Some(node.to_owned()), query_request::Question::Inventory(Nothing {})).await?;
+    let answer = api.query_if_supported(Some(node.to_owned()), query_request::Question::Inventory(Nothing {})).await?;
     let Some(query_reply::Answer::Inventory(inventory)) = answer else { return Ok(None) };
     let selected = inventory.items.into_iter().filter(is_selected);
     let names: Vec<String> = selected.map(|item| format!("{}: {}", item.name, item.count)).collect();

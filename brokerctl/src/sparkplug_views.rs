@@ -14,7 +14,7 @@ use crate::table::{self, Layout};
 /// Without an answer, brokerctl decodes the bytes that it has, without a birth.
 async fn ask(mut api: Api, node: Option<String>, query: QuerySparkplug) -> Vec<(u64, String)> {
     match api.query(node, query_request::Question::Sparkplug(query)).await {
-        Ok(Some(query_reply::Answer::Sparkplug(answer))) => answer.views.into_iter().collect(),
+        Ok(query_reply::Answer::Sparkplug(answer)) => answer.views.into_iter().collect(),
         _ => Vec::new(),
     }
 }

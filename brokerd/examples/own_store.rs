@@ -204,7 +204,7 @@ impl Backend for Maps {
         let queue = state.sessions.get(&sid).map(|it| it.queue.range((Bound::Excluded(after), Bound::Unbounded)));
         let fits = |stored: &&Stored| {
             let has_room = bytes < max_bytes;
-            bytes += size_of_stored(stored) as usize;
+            bytes += stored.message.heap_size();
             has_room
         };
         Ok(queue.into_iter().flatten().map(|(_, stored)| stored).take(max_n).take_while(fits).cloned().collect())

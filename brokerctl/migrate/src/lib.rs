@@ -7,6 +7,7 @@ mod acl;
 mod bridges;
 mod directory;
 mod emqx;
+mod error;
 mod filter;
 mod global;
 mod lines;
@@ -31,6 +32,7 @@ mod unsupported;
 use clap::Subcommand;
 
 pub use self::emqx::archive;
+pub use self::error::Error;
 pub use self::outcome::Outcome;
 
 /// Convert another broker's configuration to a brokerd configuration
@@ -43,13 +45,6 @@ pub enum Migrate {
     Emqx(emqx::Emqx),
 }
 
-#[derive(Debug)]
-pub enum Error {
-    /// The input or the command line must change.
-    Usage(String),
-    Failed(String),
-}
-
 impl Migrate {
     /// Writes the files. `cluster_secret` is saved if the other broker is a cluster.
     pub fn run(self, cluster_secret: &str) -> Result<Outcome, Error> {
@@ -58,8 +53,4 @@ impl Migrate {
             Self::Emqx(emqx) => emqx.run(cluster_secret),
         }
     }
-}
-
-fn now_millis() -> u64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX))
 }

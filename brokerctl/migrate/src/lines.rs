@@ -7,7 +7,7 @@ use files::Others;
 
 use super::paths::Paths;
 use super::report::Location;
-use crate::Error;
+use crate::error::Error;
 
 /// brokerd reads no larger password file.
 const MAX_FILE_SIZE: u64 = 256 << 20;

@@ -12,7 +12,7 @@ use super::plan::MigrationPlan;
 use super::render::PASSWORDS;
 use super::report::Location;
 use super::rules;
-use crate::Error;
+use crate::error::Error;
 
 const MAP_PATH_HINT: &str = "If the path is one of a container, use --map-path";
 

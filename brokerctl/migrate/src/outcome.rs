@@ -12,7 +12,7 @@ use super::plan::MigrationPlan;
 use super::render::{ACL_FILE, ConfigWriter, PASSWORDS, SECRET_FILE};
 use super::report::{Location, Remark, Report};
 use super::section::Section;
-use crate::Error;
+use crate::error::Error;
 use files::words::printable;
 
 const CONFIG: &str = "brokerd.toml";

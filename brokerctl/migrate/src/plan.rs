@@ -14,7 +14,7 @@ use super::report::{Location, Remark, Report, SettingEffect};
 use super::section::Section;
 use super::security::Security;
 use super::unsupported::{SINCE_2_1, SettingScope, unsupported};
-use crate::Error;
+use crate::error::Error;
 
 pub(super) struct MigrationPlan {
     pub(super) listeners: Vec<Listener>,

@@ -7,7 +7,7 @@ use super::listener::Listener;
 use super::plan::MigrationPlan;
 use super::section::Section;
 use super::toml_text::{commented_out, toml_list, toml_path, toml_string};
-use crate::Error;
+use crate::error::Error;
 
 /// The names of the files beside `brokerd.toml`.
 pub(super) const PASSWORDS: &str = "passwords";

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use serde::Serialize;
 
-use crate::Error;
+use crate::error::Error;
 
 /// A line of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::report::Remark;
 use super::toml_text::{commented_out, toml_path, toml_text};
-use crate::Error;
+use crate::error::Error;
 
 /// Leaves space for a number that makes the name unique.
 const MAX_NAME: usize = 56;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::report::Remark;
-use crate::Error;
+use crate::error::Error;
 
 /// Comments a section out, and lists the reasons above it.
 pub(super) fn commented_out(title: &str, reasons: &[Remark], section: &str) -> String {

@@ -5,8 +5,6 @@ pub(super) mod rules;
 use std::net::{IpAddr, SocketAddr};
 
 use clap::{Subcommand, ValueEnum};
-use proto::admin::node_answer::Answer;
-use proto::admin::node_question::Question;
 use proto::admin::{
     Authz as AuthzResult, AuthzQuestion, Client, QueryAccess, QueryDecision, query_reply, query_request,
 };
@@ -14,7 +12,7 @@ use serde::Serialize;
 
 use super::auth::Auth;
 use super::caches::NodeSelector;
-use crate::api::{Api, QueryScope};
+use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output::json;
@@ -97,24 +95,12 @@ impl Explain {
         let owner = if client_id.is_empty() { None } else { super::clients::find_owner(api, &client_id).await?.0 };
         let ip = ip.map(|ip| ip.to_string()).unwrap_or_default();
         let question = AuthzQuestion { user, client_id, ip, publishes: what == Action::Publish, topic };
-        let (is_plain, mut query) = (tenant.is_none() && qos == 0 && !retain, QueryAccess::default());
-        (query.request, query.tenant, query.qos, query.retain) = (Some(question.clone()), tenant, qos, retain);
+        let query = QueryAccess { request: Some(question), tenant, qos, retain };
         match api.query(owner.map(|(node, _)| node), query_request::Question::Access(query)).await? {
-            Some(query_reply::Answer::Access(decision)) => Ok(decision),
-            Some(_) => Err(Failure::unexpected()),
-            None if is_plain => ask_older_node(api, question).await,
-            None => Err(Failure::Failed("the node is too old for --tenant, --qos and --retain: upgrade it".into())),
+            query_reply::Answer::Access(decision) => Ok(decision),
+            _ => Err(Failure::unexpected()),
         }
     }
-}
-
-async fn ask_older_node(api: &mut Api, question: AuthzQuestion) -> Result<QueryDecision, Failure> {
-    let mut gathered = api.ask_all_with_new_timeout(QueryScope::Local, Question::Authz(question)).await?;
-    let Some((_, Answer::Authz(explained))) = gathered.answers.pop() else {
-        return gathered.ensure_complete().and(Err(Failure::unexpected()));
-    };
-    let decision = QueryDecision { explanation: Some(explained), ..QueryDecision::default() };
-    Ok(decision)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -61,7 +61,7 @@ fn moment(text: &str) -> Result<String, &'static str> {
 
 pub(super) async fn list_histories(session: &mut CommandContext<'_>) -> Result<(), Failure> {
     let mut api = Api::connect(&session.global).await?;
-    let Answer::Histories(all) = ask(&mut api, Question::Histories(Nothing {})).await? else {
+    let Answer::Histories(all) = api.query(None, Question::Histories(Nothing {})).await? else {
         return Err(Failure::unexpected());
     };
     list::print(session, &all.rows)
@@ -94,11 +94,6 @@ impl History {
     }
 }
 
-async fn ask(api: &mut Api, question: Question) -> Result<Answer, Failure> {
-    let answer = api.query(None, question).await?;
-    answer.ok_or_else(|| Failure::Failed("the node is too old to have a history: upgrade it".into()))
-}
-
 /// Returns the histories as they were at the last page, because they may have dropped messages during the search.
 async fn print_messages(
     session: &mut CommandContext<'_>,
@@ -111,7 +106,7 @@ async fn print_messages(
     let (mut printed, mut unreadable, mut cut, mut reported_at) = (0, 0, 0, Instant::now());
     let last = loop {
         search.limit = u32::try_from(limit - printed).unwrap_or(0);
-        let Answer::History(page) = ask(&mut api, Question::History(search.clone())).await? else {
+        let Answer::History(page) = api.query(None, Question::History(search.clone())).await? else {
             return Err(Failure::unexpected());
         };
         rows.print(&page)?;

@@ -132,8 +132,7 @@ impl RebalancePlan {
         session.table(&["FROM", "TO", "OFFLINE SESSIONS", "BRIDGES"]).print(self.transfers.iter().map(cells))
     }
 
-    /// Returns false if the node's version moves only clients.
-    async fn start_on_node(&self, api: &mut Api, sights: &NodeReports, from: &str, rate: u32) -> Result<bool, Failure> {
+    async fn start_on_node(&self, api: &mut Api, sights: &NodeReports, from: &str, rate: u32) -> Result<(), Failure> {
         let own = || self.moves.iter().filter(|one| one.from == from);
         let to: Vec<String> = own().map(|one| one.to.clone()).collect();
         let (references, clients) =
@@ -144,17 +143,13 @@ impl RebalancePlan {
                 QueryMove { to: transfer.to.clone(), sessions: transfer.sessions, bridges: transfer.bridges.clone() };
             part.moves.push(one);
         }
-        let has_only_clients = part.moves.is_empty();
-        if !has_only_clients
-            && api.query(Some(from.to_owned()), query_request::Question::Rebalance(part)).await?.is_some()
-        {
-            return Ok(true);
-        }
-        if clients > 0 {
+        if !part.moves.is_empty() {
+            api.query(Some(from.to_owned()), query_request::Question::Rebalance(part)).await?;
+        } else if clients > 0 {
             let order = DrainOrder { what: What::Start.into(), rate, references, clients, ..DrainOrder::default() };
             drain::send_order(api, from, order).await?;
         }
-        Ok(has_only_clients)
+        Ok(())
     }
 }
 
@@ -179,11 +174,7 @@ async fn start(
             continue;
         }
         done.push(from);
-        let started = plan.start_on_node(api, sights, from, rate.unwrap_or(0)).await;
-        if matches!(started, Ok(false)) {
-            writeln!(session.err, "{} keeps its offline sessions and bridges: upgrade all nodes", printable(from))?;
-        }
-        if let Err(failure) = started {
+        if let Err(failure) = plan.start_on_node(api, sights, from, rate.unwrap_or(0)).await {
             // If one part fails, stop all: a partial plan creates another imbalance.
             for (node, why) in stop_all(api, &done).await.1 {
                 writeln!(session.err, "{} may still be moving clients: {why}", printable(&node))?;

@@ -96,7 +96,7 @@ impl Stores {
             }
             Self::Delete { id, .. } => {
                 let row = find(rows, &id, nodes)?;
-                api.query(Some(row.node.clone()), Question::StoreDelete(id)).await?.ok_or_else(Failure::unexpected)?;
+                api.query(Some(row.node.clone()), Question::StoreDelete(id)).await?;
                 session.print(&row, &printable(&format!("deleted the store {} on {}", row.id, row.node)))
             }
         }
@@ -106,7 +106,9 @@ impl Stores {
 async fn gather(api: &mut Api, nodes: &GatheredAnswers) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
     for (node, _) in &nodes.answers {
-        if let Some(Answer::Stores(stores)) = api.query(Some(node.clone()), Question::Stores(Nothing {})).await? {
+        if let Some(Answer::Stores(stores)) =
+            api.query_if_supported(Some(node.clone()), Question::Stores(Nothing {})).await?
+        {
             for QueryStore { id, reason, since, bytes, .. } in stores.rows {
                 rows.push(Row { node: node.clone(), id, reason, since, bytes });
             }
@@ -143,7 +145,7 @@ async fn export(api: &mut Api, row: Row, out: &mut dyn Write, err: &mut dyn Writ
     let mut reported = 0;
     loop {
         let answer = api.query(Some(row.node.clone()), Question::StoreExport(asked)).await?;
-        let Some(Answer::StoreExport(chunk)) = answer else { return Err(Failure::unexpected()) };
+        let Answer::StoreExport(chunk) = answer else { return Err(Failure::unexpected()) };
         out.write_all(&chunk.archive).map_err(|error| Failure::Failed(format!("cannot write the archive: {error}")))?;
         bytes += chunk.archive.len() as u64;
         let Some(next) = chunk.next else { return Ok(ExportSummary { bytes, nodes: vec![row.node] }) };

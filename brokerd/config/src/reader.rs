@@ -199,7 +199,8 @@ impl Reader {
     }
 
     pub(super) fn integer<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        let allowed = format!("an integer from {} to {}", range.start(), range.end());
+        let (least, most) = (range.start(), range.end());
+        let allowed = if least == most { least.to_string() } else { format!("an integer from {least} to {most}") };
         self.number(key, &allowed, &range, |_| None).unwrap_or(default)
     }
 

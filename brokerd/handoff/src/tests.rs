@@ -403,7 +403,7 @@ async fn only_clients_with_a_local_session_are_contested() {
 }
 
 #[tokio::test]
-async fn peer_compares_only_its_own_clients_unless_it_has_an_earlier_version() {
+async fn peer_compares_only_its_own_clients_unless_it_cannot_list_them() {
     let clients = Vec::from_iter((0..5000).map(|number| number.to_string()).chain([LOCAL_CLIENT.into()]));
     let candidate = |id: &String| Candidate { client_id: id.as_str().into(), epoch: Epoch(1), queued: 0 };
     let mut view = view();

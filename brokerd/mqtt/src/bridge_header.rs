@@ -18,7 +18,8 @@ const PROPERTY_OVERHEAD: usize = 5;
 
 /// The header and the message's own properties.
 pub(crate) fn prepend(delivery: &Delivery) -> Vec<u8> {
-    let (Metadata { publisher, tenant, client_scope, .. }, own) = (delivery.message.metadata(), delivery.message.properties());
+    let (Metadata { publisher, tenant, client_scope, .. }, own) =
+        (delivery.message.metadata(), delivery.message.properties());
     let (mut out, mut receipt) = (Vec::with_capacity(128 + own.len()), String::with_capacity(56));
     if let Some(Receipt { id, at, qos }) = delivery.tags.receipt() {
         let _ = write!(receipt, "{id:x} {at} {}", qos as u8); // writing to a string cannot fail
@@ -76,9 +77,11 @@ mod tests {
         let receipt = Receipt { id: u128::MAX / 3, at: 4_102_444_800_000, qos: Qos::ExactlyOnce };
         let named = Metadata::of(Some(Publisher { client_id: "pump", username: Some("") }), "acme");
         let event = Metadata { client_scope: Some(r#"{"tenant":"acme"}"#), ..Metadata::default() };
-        for (metadata, tags) in
-            [(Metadata::default(), crate::Tags::default()), (event, crate::Tags::default()), (named, crate::Tags::Receipt(receipt.into()))]
-        {
+        for (metadata, tags) in [
+            (Metadata::default(), crate::Tags::default()),
+            (event, crate::Tags::default()),
+            (named, crate::Tags::Receipt(receipt.into())),
+        ] {
             let message = Message::from_parts("t", metadata, &forged, b"x").into();
             let delivery = Delivery { message, qos: Qos::AtLeastOnce, retain: false, tags, shared: None };
             assert_eq!(split(&prepend(&delivery)), (metadata, delivery.tags.receipt(), &forged[..]));

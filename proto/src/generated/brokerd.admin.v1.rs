@@ -2364,7 +2364,7 @@ pub struct Identity {
     /// Tokens for it that were issued before this time are revoked; 0 is none.
     #[prost(uint64, tag = "160")]
     pub tokens_before: u64,
-    /// Of a user: it may do everything, for neither it nor one of its groups has a rule, and the previous release made it.
+    /// Of a user: it may do everything, because neither it nor one of its groups has a rule, and `auth.unrestricted_users` is on.
     #[prost(bool, tag = "220")]
     pub is_unrestricted: bool,
 }

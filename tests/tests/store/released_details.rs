@@ -36,7 +36,7 @@ async fn assert_typed(store: Arc<dyn Backend>) {
     let details = |client: &str| &records[client].details;
     assert!(matches!(&details("cursor").retained_cursors[..], [only] if only.after.is_some()));
     assert!(matches!(&details("former").former_groups[..], [only] if &*only.group == "$share/g/jobs"));
-    assert!((1..8).contains(&details("unsent").unsent_jobs.len()));
+    assert!(details("unsent").unsent_jobs.iter().map(|id| id.get()).eq(1..=8));
     assert_eq!((details("digest").digests.len(), details("archived").archived_ids.len()), (1, 1));
     assert!(!details("gap").gap_marks.is_empty());
     assert_eq!(details("drops").drops.as_ref().unwrap().by_cause().collect::<Vec<_>>(), [("qos0_msg", 1)]);

@@ -4,7 +4,7 @@ use super::super::paths::Paths;
 use super::super::report::{Location, Report};
 use super::archive::Survey;
 use super::releases::{Release, Releases, Version};
-use crate::Error;
+use crate::error::Error;
 
 pub(super) struct EmqxContext<'a> {
     pub(super) paths: &'a Paths,

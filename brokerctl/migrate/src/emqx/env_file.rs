@@ -9,7 +9,7 @@ use super::releases::Releases;
 use super::variables::Variables;
 use super::yaml::{Invalid, Yaml};
 use super::{assignments, hocon, images, manifest};
-use crate::Error;
+use crate::error::Error;
 
 pub(super) struct EnvFile {
     pub(super) path: PathBuf,

@@ -3,7 +3,7 @@
 use super::super::directory::Directory;
 use super::super::report::Remark;
 use super::node::{Node, Value};
-use crate::Error;
+use crate::error::Error;
 
 const KEYS: [&str; 3] = ["cacertfile", "certfile", "keyfile"];
 const MAX_FILES: usize = 1000;

@@ -73,7 +73,7 @@ use super::directory::Directory;
 use super::outcome::{MigrationResult, Outcome};
 use super::paths::{Mappings, Paths};
 use super::report::{Location, Remark, Report};
-use crate::Error;
+use crate::error::Error;
 
 /// Listeners are compared in pairs, and each may have its own zone.
 const MAX_LISTENERS: usize = 256;

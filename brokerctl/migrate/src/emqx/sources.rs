@@ -14,7 +14,7 @@ use super::main_file::{self, Supplier};
 use super::mounts::EMQX_DIR;
 use super::node::Node;
 use super::releases::Version;
-use crate::Error;
+use crate::error::Error;
 
 /// A file of EMQX 4 shows its version long before this, so that a huge file reaches the limits of the parser quickly.
 const MAX_LINES_OF_EMQX_4: usize = 10_000;

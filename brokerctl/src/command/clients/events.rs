@@ -17,7 +17,7 @@ use files::words::printable;
 /// `None` if the node cannot answer. The caller's other output is still useful.
 pub(crate) async fn fetch(api: &mut Api, client_id: &str) -> Option<QueryClientEvents> {
     match api.query(Some(String::new()), Question::ClientEvents(client_id.to_owned())).await {
-        Ok(Some(Answer::ClientEvents(events))) => Some(events),
+        Ok(Answer::ClientEvents(events)) => Some(events),
         _ => None,
     }
 }

@@ -49,9 +49,7 @@ impl Owner {
     }
 
     async fn ask(&mut self, question: Question) -> Result<Answer, Failure> {
-        let answer = self.api.query(Some(self.node.clone()), question).await?;
-        answer
-            .ok_or_else(|| Failure::Failed(format!("`{}` is too old to show or purge a queue: upgrade it", self.node)))
+        self.api.query(Some(self.node.clone()), question).await
     }
 }
 

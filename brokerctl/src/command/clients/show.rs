@@ -38,7 +38,7 @@ pub(super) async fn run(session: &mut CommandContext<'_>, client_id: &str) -> Re
         events.iter().try_for_each(|events| print_without_session(session, client_id, events))?;
         return Err(gathered.not_found(no_client(client_id)));
     };
-    let refusals = match api.query(Some(node.clone()), Question::Refusals(client_id.to_owned())).await? {
+    let refusals = match api.query_if_supported(Some(node.clone()), Question::Refusals(client_id.to_owned())).await? {
         Some(Answer::Refusals(refusals)) if !session.global.csv => refusals.rows,
         _ => Vec::new(),
     };

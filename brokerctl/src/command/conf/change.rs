@@ -44,11 +44,6 @@ pub(crate) async fn connect(session: &CommandContext<'_>) -> Result<Api, Failure
     Ok(api)
 }
 
-pub(crate) async fn ask(api: &mut Api, node: Option<String>, question: Question) -> Result<Answer, Failure> {
-    let answer = api.query(node, question).await?;
-    answer.ok_or_else(|| Failure::Failed("the node cannot store a configuration: upgrade it".into()))
-}
-
 /// Makes the edits, and prints the result.
 pub(crate) async fn run(
     session: &mut CommandContext<'_>,
@@ -138,7 +133,7 @@ async fn send(
             allows_hidden: flags.hidden,
             is_forced: flags.is_forced,
         };
-        let Answer::ConfigChange(mut changed) = ask(api, None, Question::ConfigChange(change)).await? else {
+        let Answer::ConfigChange(mut changed) = api.query(None, Question::ConfigChange(change)).await? else {
             return Err(Failure::unexpected());
         };
         match changed.refusal() {

@@ -5,7 +5,7 @@ use proto::admin::query_request::Question;
 use proto::admin::{Nothing, QueryUnit, QueryUnitPage, QueryUnitVersion, node_question};
 use serde_json::{Value, json};
 
-use super::{change, document};
+use super::document;
 use crate::api::Api;
 use crate::args::Format;
 use crate::failure::Failure;
@@ -24,7 +24,7 @@ pub(super) async fn fetch(
     let mut units = Vec::new();
     loop {
         let question = Question::Units(asked.clone());
-        let Answer::Units(page) = change::ask(api, node.map(str::to_owned), question).await? else {
+        let Answer::Units(page) = api.query(node.map(str::to_owned), question).await? else {
             return Err(Failure::unexpected());
         };
         units.extend(page.rows);

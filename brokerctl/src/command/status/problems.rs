@@ -95,12 +95,12 @@ mod tests {
                 "n1".to_owned(),
                 sight(vec![alarm("flood", "pump", "warning", 1), alarm("member_down", "n3", "critical", 9)]),
             ),
-            ("n2".to_owned(), sight(vec![alarm("member_down", "n3", "critical", 8), alarm("old", "", "", 2)])),
-            ("older".to_owned(), Sight::default()),
+            ("n2".to_owned(), sight(vec![alarm("member_down", "n3", "critical", 8)])),
+            ("n5".to_owned(), Sight::default()),
         ];
         let silent = [Silent { node: "n4".into(), reason: "no answer".into(), refused: false }];
         let found = problems(&sights, &silent, 10);
         let names: Vec<_> = found.iter().map(|it| (it.name.as_str(), it.since, it.nodes.len())).collect();
-        assert_eq!(names, [("member_down", 8, 2), ("silent", 10, 0), ("flood", 1, 1), ("old", 2, 1)]);
+        assert_eq!(names, [("member_down", 8, 2), ("silent", 10, 0), ("flood", 1, 1)]);
     }
 }

@@ -9,9 +9,8 @@ use crate::failure::Failure;
 
 pub(super) async fn page(api: &mut Api, asked: QueryTenantPage) -> Result<QueryTenants, Failure> {
     match api.query(None, Question::Tenants(asked)).await? {
-        Some(Answer::Tenants(page)) => Ok(page),
-        Some(_) => Err(Failure::unexpected()),
-        None => Err(Failure::Failed("the node is too old to list tenants: upgrade it".into())),
+        Answer::Tenants(page) => Ok(page),
+        _ => Err(Failure::unexpected()),
     }
 }
 

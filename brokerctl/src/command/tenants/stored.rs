@@ -66,7 +66,7 @@ impl Limits {
 }
 
 async fn tenant_data(api: &mut Api, question: Question) -> Result<QueryTenantData, Failure> {
-    match change::ask(api, None, question).await? {
+    match api.query(None, question).await? {
         Answer::TenantData(data) => Ok(data),
         _ => Err(Failure::unexpected()),
     }

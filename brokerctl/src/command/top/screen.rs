@@ -190,7 +190,13 @@ mod tests {
     use super::*;
 
     fn sample(at: Instant, seconds: u64) -> Sample {
-        let alarm = Alarm { name: "flood".into(), subject: "pump".into(), next: "look".into(), ..Alarm::default() };
+        let alarm = Alarm {
+            name: "flood".into(),
+            subject: "pump".into(),
+            severity: "warning".into(),
+            next: "look".into(),
+            ..Alarm::default()
+        };
         let sight = Sight {
             node: Some(NodeInfo { state: "started".into(), ..NodeInfo::default() }),
             count: Some(Count { total: 3, connected: 2 }),

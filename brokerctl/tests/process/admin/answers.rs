@@ -99,7 +99,7 @@ async fn hanging_member_is_reported_before_timeout() {
 async fn not_found_exits_4_or_3_if_uncertain() {
     let whole = Cluster::start(1, vec![("b", Peer::Answers(1))]).await;
     let torn = Cluster::start(1, vec![("b", Peer::Silent)]).await;
-    for line in ["clients show x", "clients kick x", "subscriptions show x", "topics show x"] {
+    for line in ["clients show x", "clients kick x --yes", "subscriptions show x", "topics show x"] {
         let ran = whole.run(line).await;
         assert_code(&ran, 4);
         assert!(ran.out.is_empty() && ran.err.contains("`x`"), "{ran:?}");
@@ -114,7 +114,7 @@ async fn client_is_found_and_kicked_on_any_node() {
     let ran = cluster.run("-o json clients show b-00001").await;
     assert_code(&ran, 0);
     assert_eq!((&ran.json()["clientid"], &ran.json()["node"]), (&json!("b-00001"), &json!("b")));
-    let ran = cluster.run("clients kick b-00001").await;
+    let ran = cluster.run("clients kick b-00001 --yes").await;
     assert_code(&ran, 0);
     assert_eq!(ran.out, "kicked b-00001 on b\n");
     let ran = cluster.run("-o json subscriptions show b-00001").await;

@@ -176,10 +176,10 @@ mod tests {
         for question in 0..25 {
             assert_eq!(&*get(&kept).await.unwrap(), b"hi", "question {question}");
         }
-        assert_eq!(connections.load(Ordering::Relaxed), 3);
+        assert_eq!(connections.load(Ordering::Relaxed), 5, "three kept connections, and one for each repeat");
         kept.close();
         get(&kept).await.unwrap();
-        assert_eq!(connections.load(Ordering::Relaxed), 4);
+        assert_eq!(connections.load(Ordering::Relaxed), 6);
     }
 
     #[tokio::test]

@@ -14,21 +14,6 @@ fn listener(name: &str, tenant: &str, mountpoint: &str) -> String {
 const ORG: &str = "auth.identities = true\nclient_attrs = [{ name = 'org', from = 'cert_organization' }]\n";
 
 #[test]
-fn plain_load_refuses_what_it_would_drop() {
-    for text in [
-        "listeners.tcp.default.mountpoint = 'a/'",
-        "listeners.tcp.default.tenant = 'acme'",
-        "tenants.separate_client_ids = true",
-        "tenants.limits.acme.max_connections = 1",
-        "authz.include_mountpoint = true",
-        ORG,
-    ] {
-        assert!(running(text).is_ok(), "{text}");
-        assert!(format_problems(&load(&with_file(text)).unwrap_err()).contains("Running::load"), "{text}");
-    }
-}
-
-#[test]
 fn settings_that_admit_nobody_are_refused() {
     for (text, why) in [
         ("listeners.tcp.default.mountpoint = '${tenant}/'", "its clients have no tenant"),

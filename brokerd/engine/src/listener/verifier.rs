@@ -8,9 +8,9 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 
-/// TLS 1.3 clients send no certificate with an algorithm that the server does not request. Requesting these two makes
+/// TLS 1.3 clients send no certificate with an algorithm that the server does not request. Requesting this one makes
 /// such certificates visible, so that the log can explain the refusal.
-const EXTRA_SCHEMES: [SignatureScheme; 2] = [SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448];
+const EXTRA_SCHEME: SignatureScheme = SignatureScheme::ED448;
 
 /// Delegates to webpki, and replaces its missing or misleading error messages.
 #[derive(Debug)]
@@ -138,7 +138,7 @@ impl ClientCertVerifier for ExplainingVerifier {
         let mut schemes = self.inner.supported_verify_schemes();
         // If certificates are optional, a client with an unsupported one may connect without it.
         if self.client_auth_mandatory() {
-            schemes.extend(EXTRA_SCHEMES);
+            schemes.push(EXTRA_SCHEME);
         }
         schemes
     }
@@ -181,7 +181,8 @@ mod tests {
     sign='openssl x509 -req -CA ca.pem -CAkey ca.key -extfile any.ext'
     request() { openssl req -new -key $1.key -subj /CN=$1 -out $1.csr; }
     openssl genrsa -out rsa.key 1024 && request rsa && $sign -in rsa.csr -days 9 -out rsa.pem
-    openssl ecparam -name secp521r1 -genkey -noout -out p521.key && request p521 && $sign -in p521.csr -days 9 -out p521.pem
+    openssl ecparam -name secp521r1 -genkey -noout -out p521.key && request p521 && $sign -in p521.csr -days 9 -sha512 -out p521.pem
+    openssl genpkey -algorithm ed448 -out ed448.key && request ed448 && $sign -in ed448.csr -days 9 -out ed448.pem
     $sign -in own.csr -days 9 -sha1 -out sha1.pem
     printf 'basicConstraints=CA:true\nnameConstraints=permitted;DNS:example.org\n' >authority.ext
     cp own.key middle.key && request middle
@@ -287,9 +288,11 @@ mod tests {
             late.time_provider = Arc::new(FutureClock);
             let late = Arc::new(late);
             for version in ["-tls1_2", "-tls1_3"] {
+                let rare = [version, "-cert", "p521.pem", "-key", "p521.key"];
+                assert!(handshake(config.clone(), directory.path(), &rare).await.0.is_ok(), "{version}");
                 for (config, name, key, why) in [
                     (&config, "rsa", "rsa.key", "has a key of RSA with 1024 bits: use P-256"),
-                    (&config, "p521", "p521.key", "has a key of P-521: use P-256"),
+                    (&config, "ed448", "ed448.key", "has a key of Ed448: use P-256"),
                     (&config, "sha1", "own.key", "is signed with SHA-1"),
                     (&config, "names", "own.key", "has a name that its CA may not certify"),
                     (&late, "below", "own.key", "is valid, but the certificate of its CA `middle` has expired"),

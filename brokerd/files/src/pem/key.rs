@@ -15,9 +15,8 @@ use super::facts::Facts;
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 /// Key types and curves that rustls cannot sign with.
-const UNSUPPORTED: [(&[u8], &str); 10] = [
+const UNSUPPORTED: [(&[u8], &str); 9] = [
     (&[0x2b, 0x81, 0x04, 0x00, 0x21], "P-224"),
-    (&[0x2b, 0x81, 0x04, 0x00, 0x23], "P-521"),
     (&[0x2b, 0x81, 0x04, 0x00, 0x0a], "secp256k1"),
     (&[0x2b, 0x65, 0x71], "Ed448"),
     (&[0x2b, 0x65, 0x6e], "X25519, which cannot sign"),
@@ -27,14 +26,15 @@ const UNSUPPORTED: [(&[u8], &str); 10] = [
     (&[0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 0x0b], "brainpoolP384r1"),
     (&[0x2b, 0x24, 0x03, 0x03, 0x02, 0x08, 0x01, 0x01, 0x0d], "brainpoolP512r1"),
 ];
-/// P-256, P-384, and the key type that remains if a curve is given by its parameters instead of a name.
-const CURVES: [&[u8]; 3] = [
+/// P-256, P-384, P-521, and the key type that remains if a curve is given by its parameters instead of a name.
+const CURVES: [&[u8]; 4] = [
     &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07],
     &[0x2b, 0x81, 0x04, 0x00, 0x22],
+    &[0x2b, 0x81, 0x04, 0x00, 0x23],
     &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01],
 ];
 
-pub const FIT_KEYS: &str = "use P-256, P-384, Ed25519, or RSA with 2048 to 8192 bits";
+pub const FIT_KEYS: &str = "use P-256, P-384, P-521, Ed25519, or RSA with 2048 to 8192 bits";
 
 pub(super) const KEY_MISMATCH: &str = "does not match the certificate: `openssl pkey -in KEY -pubout` and `openssl x509 \
                                      -in CERTIFICATE -noout -pubkey` must print the same key";
@@ -58,9 +58,8 @@ pub(super) fn parse_signing_key(
             None => "an unknown kind".to_owned(),
         };
         format!(
-            "has an unsupported key, {what}: use P-256, P-384, Ed25519, or RSA with 2048 to 4096 bits. `openssl \
-             genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 -out new.key` creates a key, which needs a new \
-             certificate"
+            "has an unsupported key, {what}: {FIT_KEYS}. `openssl genpkey -algorithm EC -pkeyopt \
+             ec_paramgen_curve:P-256 -out new.key` creates a key, which needs a new certificate"
         )
     })
 }
@@ -91,8 +90,8 @@ pub(super) fn describe_unsupported(mut public_key: &[u8]) -> Option<String> {
             (!(2048..=8192).contains(&bits)).then(|| format!("RSA with {bits} bits"))
         }
         ED25519 => None,
-        kind if CURVES[..2].contains(&kind) => None,
-        kind if kind == CURVES[2] => Some("a curve without a name".to_owned()),
+        kind if CURVES[..3].contains(&kind) => None,
+        kind if kind == CURVES[3] => Some("a curve without a name".to_owned()),
         kind => Some(algorithm_name(kind).to_owned()),
     }
 }
@@ -113,7 +112,7 @@ enum KeyType<'a> {
 }
 
 fn key_type(der: &[u8]) -> Option<KeyType<'_>> {
-    const DSA: &[u8] = UNSUPPORTED[5].0;
+    const DSA: &[u8] = UNSUPPORTED[4].0;
     match &der::fields(der)[..] {
         // PKCS#8. An RSA key contains PKCS#1.
         [_, algorithm, key, ..] if algorithm.tag() == Tag::Sequence => match last_oid(algorithm.data)?.data {

@@ -56,8 +56,3 @@ fn cause_of_a_wait_is_fenced() {
 fn time_without_polls_does_not_count() {
     assert_eq!(verdict((0..15).chain(100..200), |_, all| lag(&mut all[0], 0, 0, &[])).unwrap(), "a at 120");
 }
-
-#[test]
-fn earlier_version_may_be_slow() {
-    assert_eq!(verdict(0..99, |_, all| all[0].step = Step::Flush), None);
-}

@@ -267,7 +267,7 @@ async fn unusable_file_is_refused_and_old_list_stays() {
     let pki = pki();
     pki.ca("other", None, 1);
     pki.ca("ca+forged", None, 1);
-    let (config, list) = (listener(&pki, "tls", true), pki.crl("ca", [3], ""));
+    let (config, list) = (listener(&pki, "tls", true), pki.crl("ca", [3], "-md sha512"));
     pki.write("lists.crl", &list);
     let one = ConfiguredNode::start(&config).await;
     let der = CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap().to_vec();
@@ -281,7 +281,6 @@ async fn unusable_file_is_refused_and_old_list_stays() {
         (pki.crl("other", [], "").into(), "`other`, which is not among the client CAs"),
         (pki.crl("ca+forged", [], "").into(), "was not signed with the key of that CA"),
         (pki.crl("ca", [], "-md sha224").into(), "unsupported signature algorithm"),
-        (pki.crl("ca", [], "-md sha512").into(), "SHA-512 works with RSA, but not with ECDSA"),
         (pki.crl("ca", [], "-crlexts delta").into(), "use the CA's full list"),
     ] {
         pki.write("lists.crl", content);

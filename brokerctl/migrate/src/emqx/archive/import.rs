@@ -17,7 +17,7 @@ use super::backup::for_each_record;
 use super::entries::{TABLES, for_each_file};
 use super::records::{self, Ban, Table};
 use super::survey::{GLOBAL_CHAIN, Survey};
-use crate::Error;
+use crate::error::Error;
 use files::words::{pluralize, printable};
 
 const DATABASE: &str = "built_in_database";
@@ -140,7 +140,7 @@ impl Source {
     }
 
     pub fn bans(&self) -> Records<Ban> {
-        self.records(Table::Bans, |fields| records::ban(fields, crate::now_millis()))
+        self.records(Table::Bans, |fields| records::ban(fields, records::now_millis()))
     }
 
     pub fn rules(&self) -> Records<RuleList> {

@@ -166,3 +166,7 @@ fn address(term: &Term) -> Option<IpAddr> {
     let octets: Vec<u8> = numbers.into_iter().map(|number| u8::try_from(number).ok()).collect::<Option<_>>()?;
     Some(Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?).into())
 }
+
+pub(super) fn now_millis() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis().try_into().unwrap_or(u64::MAX))
+}

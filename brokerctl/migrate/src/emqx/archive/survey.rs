@@ -14,7 +14,7 @@ use super::backup::for_each_record;
 use super::entries::{CONFIG, META, ReadError, TABLES, for_each_file};
 use super::extras::{self, NAMESPACE_RULES, NAMESPACE_USERS};
 use super::records::{self, Owner, Table};
-use crate::Error;
+use crate::error::Error;
 use crate::paths::{Mappings, Paths};
 use crate::report::{Location, Remark, Report};
 use files::words::printable;
@@ -164,7 +164,7 @@ impl Survey {
     }
 
     fn add_table(&mut self, table: Table, name: &str, size: u64, content: &mut dyn Read) -> Result<(), ReadError> {
-        let now = crate::now_millis();
+        let now = records::now_millis();
         if table == Table::Rules && size > MAX_RULE_BYTES {
             self.rules = None;
         }

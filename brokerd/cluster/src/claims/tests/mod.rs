@@ -141,7 +141,6 @@ struct Net {
     drains: AtomicUsize,
     /// A node that needs this long for its acknowledgements.
     lagging: Mutex<Option<(&'static str, Duration)>>,
-    earlier_version: Mutex<Option<&'static str>>,
     requests: AtomicUsize,
 }
 

@@ -155,12 +155,10 @@ async fn run_two_barriers(sim: &Sim) -> ([Duration; 2], usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn moves_from_all_nodes_share_a_barrier_unless_a_member_is_older() {
+async fn moves_from_all_nodes_share_a_barrier() {
     let sim = pinned_sim().await;
     *sim.net.drain.lock() = DRAIN_DURATION;
     assert_eq!(run_two_barriers(&sim).await, ([DRAIN_DURATION; 2], 2));
-    *sim.net.earlier_version.lock() = Some("c");
-    assert_eq!(run_two_barriers(&sim).await, ([DRAIN_DURATION; 2], 4));
 }
 
 #[tokio::test(start_paused = true)]

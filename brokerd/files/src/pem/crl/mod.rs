@@ -39,8 +39,8 @@ pub enum CrlError {
     )]
     UnknownIssuer(String),
     #[error(
-        "has a list of `{0}` with an unsupported signature algorithm: have it signed with SHA-256 or SHA-384, as \
-         with `openssl ca -gencrl -md sha256`. SHA-512 works with RSA, but not with ECDSA"
+        "has a list of `{0}` with an unsupported signature algorithm: have it signed with SHA-256, SHA-384 or \
+         SHA-512, as with `openssl ca -gencrl -md sha256`"
     )]
     UnsupportedAlgorithm(String),
     #[error("has a list of `{0}` that was not signed with the key of that CA: get a new list from the CA")]

@@ -127,7 +127,7 @@ impl Node {
             system: Arc::new(Retained::new(Limits { max_messages: 0, max_bytes: 0 })),
             forward: forward(&workers),
             elsewhere,
-            access: Access::load(&config.auth).unwrap(),
+            access: Access::start(&config, Vec::new(), None, None).unwrap(),
             overload: overload.clone(),
             repeats: Arc::default(),
             metrics: metrics.clone(),
