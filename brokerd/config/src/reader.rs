@@ -199,8 +199,7 @@ impl Reader {
     }
 
     pub(super) fn integer<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
-        let (least, most) = (range.start(), range.end());
-        let allowed = if least == most { least.to_string() } else { format!("an integer from {least} to {most}") };
+        let allowed = format!("an integer from {} to {}", range.start(), range.end());
         self.number(key, &allowed, &range, |_| None).unwrap_or(default)
     }
 
@@ -225,7 +224,7 @@ impl Reader {
     }
 
     /// Reads an integer, or a text with a unit.
-    fn number<T: Number>(
+    pub(super) fn number<T: Number>(
         &mut self,
         key: &str,
         allowed: &str,

@@ -334,7 +334,10 @@ fn read_cluster(r: &mut Reader) -> Cluster {
     let seed = "a list of HOST:PORT or HOST, as in [\"10.0.0.1:7946\", \"10.0.0.2\"]";
     let peer_address = "an IP address that peers can reach and a port, as in 10.0.0.1:7946";
     let reachable = |it: &SocketAddr| it.port() != 0 && !it.ip().is_unspecified();
-    r.integer("cluster.protocol", 3, 3..=3); // existing files may have the key
+    // Existing files may have the key.
+    let protocol =
+        "3. If the cluster still runs with 2, first switch it to 3 with its present release, as the changelog says";
+    r.number("cluster.protocol", protocol, &(3..=3_u8), |_| None);
     let pair_timeout = r.duration("cluster.pair_timeout", secs(20), secs(1)..=secs(3600));
     Cluster {
         name: r.string("cluster.name", NAME_HINT, is_safe_dir_name).unwrap_or_else(|| "brokerd".into()),

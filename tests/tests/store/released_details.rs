@@ -89,7 +89,7 @@ async fn assert_delivered(options: NodeOptions) {
     for _ in 0..8 {
         jobs.push(unsent.expect_publish().await);
     }
-    assert!(jobs[0].dup && !jobs[7].dup && jobs[7].text().starts_with('7'));
+    assert!(jobs.iter().zip('0'..).all(|(job, number)| !job.dup && job.text().starts_with(number)));
     let mut late = resume(&node, "late").await;
     let topics = BTreeSet::from([late.receive().await.topic, late.receive().await.topic]);
     assert_eq!(topics, ["late/delayed", "late/will"].map(String::from).into());
@@ -129,7 +129,11 @@ async fn postgres_tables_of_last_release_open() {
 #[tokio::test]
 async fn mysql_tables_of_last_release_open() {
     let server = Server::start(Kind::Mariadb);
-    assert!(server.ask(&format!("CREATE DATABASE released; USE released; source {FOLDER}/mysql.sql")));
+    assert!(server.ask("CREATE DATABASE released"));
+    // The whole file is too long for one argument.
+    for statement in std::fs::read_to_string(format!("{FOLDER}/mysql.sql")).unwrap().split_inclusive(";\n") {
+        assert!(server.ask(&format!("USE released; {statement}")), "{statement:.60}");
+    }
     let settings =
         ServerSettings { database: "released".into(), user: "root".into(), ..ServerSettings::new(server.address()) };
     assert_typed(store::mysql(&settings).await.unwrap()).await;

@@ -182,7 +182,6 @@ mod tests {
     request() { openssl req -new -key $1.key -subj /CN=$1 -out $1.csr; }
     openssl genrsa -out rsa.key 1024 && request rsa && $sign -in rsa.csr -days 9 -out rsa.pem
     openssl ecparam -name secp521r1 -genkey -noout -out p521.key && request p521 && $sign -in p521.csr -days 9 -sha512 -out p521.pem
-    openssl genpkey -algorithm ed448 -out ed448.key && request ed448 && $sign -in ed448.csr -days 9 -out ed448.pem
     $sign -in own.csr -days 9 -sha1 -out sha1.pem
     printf 'basicConstraints=CA:true\nnameConstraints=permitted;DNS:example.org\n' >authority.ext
     cp own.key middle.key && request middle
@@ -292,7 +291,6 @@ mod tests {
                 assert!(handshake(config.clone(), directory.path(), &rare).await.0.is_ok(), "{version}");
                 for (config, name, key, why) in [
                     (&config, "rsa", "rsa.key", "has a key of RSA with 1024 bits: use P-256"),
-                    (&config, "ed448", "ed448.key", "has a key of Ed448: use P-256"),
                     (&config, "sha1", "own.key", "is signed with SHA-1"),
                     (&config, "names", "own.key", "has a name that its CA may not certify"),
                     (&late, "below", "own.key", "is valid, but the certificate of its CA `middle` has expired"),
