@@ -71,7 +71,8 @@ pub struct Listeners(pub BTreeMap<(Kind, String), Listener>);
 impl Listeners {
     #[must_use]
     pub fn get(&self, kind: Kind, name: &str) -> Option<&Listener> {
-        self.0.get(&(kind, name.to_owned()))
+        // Each CONNECT asks, and a lookup by key would allocate.
+        self.0.iter().find(|((its_kind, its_name), _)| *its_kind == kind && its_name == name).map(|(_, it)| it)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (String, &Listener)> {
