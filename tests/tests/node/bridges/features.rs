@@ -48,6 +48,7 @@ async fn fetched_message_is_retained_above_the_payload_limit() {
     let hub = Node::start(NodeOptions::single("hub")).await;
     let node = Node::start(bridged(hub.mqtt(), "'a/# both'").set("persistence.max_retained_payload", "3")).await;
     let (mut device, mut office) = (client(&node, "device", "a/#", 1).await, client(&hub, "office", "x", 1).await);
+    wait_for_row(&node, "state", "up").await;
     for text in ["old", "larger"] {
         office.publish_retained("a/b", text.as_bytes(), 1).await;
         assert_eq!(device.receive().await.text(), text);
