@@ -69,6 +69,7 @@ impl Kind {
 pub struct Listeners(pub BTreeMap<(Kind, String), Listener>);
 
 impl Listeners {
+    #[inline]
     #[must_use]
     pub fn get(&self, kind: Kind, name: &str) -> Option<&Listener> {
         // Each CONNECT asks, and a lookup by key would allocate.
@@ -116,6 +117,7 @@ pub struct Listener {
 
 impl Listener {
     /// Replaces nothing without TLS.
+    #[inline]
     #[must_use]
     pub fn common_name(&self) -> CommonNameUse {
         self.tls.as_ref().map(|tls| tls.common_name).unwrap_or_default()

@@ -42,12 +42,14 @@ impl ScopeRules {
     }
 
     /// `None` if a reload has removed the listener.
-    fn of_listener(&self, listener: &Listener) -> Option<ListenerScope> {
+    fn of_listener(&self, listener: &Listener) -> Option<&ListenerScope> {
+        static UNSCOPED: ListenerScope =
+            ListenerScope { tenant: TenantSource::None, mountpoint: None, is_mountpoint_implied: false };
         // The dashboard's listener has no address and no section.
         if matches!(&listener.bind, Bind::Path { path, .. } if path.as_os_str().is_empty()) {
-            return Some(ListenerScope::default());
+            return Some(&UNSCOPED);
         }
-        Some(self.listeners.get(listener.kind, &listener.name)?.scope.clone())
+        Some(&self.listeners.get(listener.kind, &listener.name)?.scope)
     }
 
     /// Adds the configured attributes whose source has a value.
@@ -93,7 +95,7 @@ impl Access {
     ) -> Result<Applicant, String> {
         let mut applicant = Applicant::plain(self.rules(), given);
         let rules = applicant.policy.scopes.clone();
-        applicant.listener = rules.of_listener(listener).ok_or("a reload has removed its listener")?;
+        applicant.listener = rules.of_listener(listener).ok_or("a reload has removed its listener")?.clone();
         if rules.tenants.reserves_client_ids && split_client_id(&given.client_id).is_some() {
             return Err("client ids of the form @TENANT:ID are reserved by `tenants.separate_client_ids`".into());
         }
@@ -235,11 +237,11 @@ impl Policy {
         let (attributes, tenant) = (identity.scope().map_or(&none, |scope| &scope.attributes), identity.tenant());
         let (name, client_id) =
             (self.trusted_name(identity.principal.name(), username), identity.own_client_id(session_id));
-        let mountpoint = mountpoint_of(&listener, name, client_id, tenant, attributes);
+        let mountpoint = mountpoint_of(listener, name, client_id, tenant, attributes);
         // Without a mountpoint, a client keeps its tenant until it disconnects.
         let is_separated = identity.mountpoint().is_some() || listener.tenant.attribute().is_some();
         mountpoint.is_ok_and(|it| it.as_deref() == identity.mountpoint().map(|it| &**it))
-            && (!is_separated || tenant_of(&listener, attributes).is_ok_and(|it| *it == *tenant))
+            && (!is_separated || tenant_of(listener, attributes).is_ok_and(|it| *it == *tenant))
     }
 
     /// The id that operators know for a client that has not logged in, if it is not the client's own. Its tenant is empty if
@@ -264,7 +266,7 @@ impl Policy {
             AttributeSource::ClientId => Some(client_id.to_owned()),
             _ => None,
         });
-        tenant_of(&self.scopes.of_listener(listener).unwrap_or_default(), &attributes).ok()
+        self.scopes.of_listener(listener).map_or_else(|| Some(Arc::default()), |it| tenant_of(it, &attributes).ok())
     }
 
     pub(super) fn has_separate_ids(&self) -> bool {

@@ -294,6 +294,9 @@ fn parse_connect(
 /// Whether CONNACK fits into the client's Maximum Packet Size [MQTT-3.1.2-24]. Checked before the client can take over
 /// a session.
 pub(crate) fn connack_fits(negotiated: &Negotiated, connected: &Connected) -> bool {
+    if negotiated.maximum_packet_size.is_none() {
+        return true;
+    }
     let mut connack = negotiated.connack(false);
     connack.assigned_client_id = connected.has_sent_no_id.then_some(&*negotiated.client_id);
     codec::connack(&mut Vec::new(), negotiated.version, &connack, negotiated.maximum_packet_size)
