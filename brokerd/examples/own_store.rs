@@ -55,7 +55,16 @@ impl Session {
         let queue = numbers.into_iter().filter_map(|seq| self.waiting(seq)).collect();
         let received = self.received.iter().copied().filter(|_| with_queue).collect();
         let (client_id, node) = (self.client_id.clone(), self.node.clone());
-        SessionHead { sid, client_id, epoch: self.epoch, node, record: self.record.clone(), queue, received }
+        SessionHead {
+            sid,
+            client_id,
+            epoch: self.epoch,
+            node,
+            record: self.record.clone(),
+            queue,
+            tail: None,
+            received,
+        }
     }
 
     fn waiting(&self, seq: u64) -> Option<Waiting> {

@@ -58,7 +58,6 @@ pub trait Tables: Debug + Send + Sync {
     fn get(&self, table: usize, key: &[u8]) -> Option<Vec<u8>>;
     /// The range must not be empty.
     fn scan(&self, table: usize, range: Range<'_>, visit: Visit<'_>);
-    fn last_key(&self, table: usize) -> Option<Vec<u8>>;
 }
 
 /// The simulated machine of one process.

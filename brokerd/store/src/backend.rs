@@ -1,6 +1,7 @@
 //! The interface that all store backends implement. `front` groups changes into commits.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -18,6 +19,8 @@ use crate::stats::BackendStats;
 
 /// The maximum number of claims in one request. Other work waits for all of them.
 pub(crate) const MAX_CLAIMS: usize = 256;
+/// The messages that one [`Backend::list`] may read, in bytes.
+pub(crate) const LIST_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Survives {
@@ -108,6 +111,13 @@ pub struct Stored {
     pub message: SharedMessage,
 }
 
+impl From<&Stored> for Waiting {
+    fn from(Stored { seq, entry, message }: &Stored) -> Self {
+        let size = u32::try_from(message.heap_size()).unwrap_or(u32::MAX);
+        Self { seq: *seq, qos: entry.qos, size, expires_at: entry.expires_at, packet_id: None, is_released: false }
+    }
+}
+
 /// A session, for the start of a node and for administration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionHead {
@@ -120,8 +130,19 @@ pub struct SessionHead {
     pub record: Option<SessionRecord>,
     /// Queued deliveries and those in flight. Empty if they were not requested.
     pub queue: Vec<Waiting>,
+    /// The first and the last number of the entries that follow `queue`. A backend may leave out the end of a long queue, so
+    /// that a start need not read it. `queue` then has all deliveries in flight, and at least one other.
+    pub tail: Option<RangeInclusive<u64>>,
     /// QoS 2 packet identifiers from the client without a PUBREL. Empty if they were not requested.
     pub received: Vec<PacketId>,
+}
+
+impl SessionHead {
+    /// The number of the last delivery, or 0.
+    #[must_use]
+    pub fn last_seq(&self) -> u64 {
+        self.tail.as_ref().map(|tail| *tail.end()).or(self.queue.last().map(|last| last.seq)).unwrap_or(0)
+    }
 }
 
 /// A retained message, or the record of a deletion.
@@ -232,6 +253,11 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
     /// Returns entries after `after`, in order. Returns at most `max_n`, and stops once they have `max_bytes`.
     async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError>;
 
+    /// Like [`Self::fetch`], without the messages and their packet identifiers. Only an empty result is the end of the queue.
+    async fn list(&self, sid: Sid, after: u64, max_n: usize) -> Result<Vec<Waiting>, StoreError> {
+        Ok(self.fetch(sid, after, max_n, LIST_BYTES).await?.iter().map(Waiting::from).collect())
+    }
+
     /// Returns sessions after `after`. `with_queues` includes their queues, which takes more reads.
     async fn scan_sessions(
         &self,
@@ -322,7 +348,7 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
     }
 
     /// The queue entries of these sessions, in order. Only a store with notes needs this.
-    async fn queued_ids(&self, _: std::ops::RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
+    async fn queued_ids(&self, _: RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
         Ok(Vec::new())
     }
 

@@ -78,7 +78,7 @@ pub use format::{
 };
 pub use front::overflow::allow_overflow;
 pub use front::queued_ids::{OVERFLOW_NOTE, QueuedIds};
-pub use record::{successor_id, superseded_id};
+pub use record::{HISTORY_PREFIX, successor_id, superseded_id};
 pub use reserve::{adds_only_unrepeatable, drop_replaced_will};
 
 /// The log message after changes went to another server than before.

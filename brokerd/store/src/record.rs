@@ -9,6 +9,8 @@ use crate::{Membership, SessionDetails};
 
 /// The client id of a placeholder begins with this.
 const PLACEHOLDER_PREFIX: &str = "$ended/";
+/// The client id of a history begins with this.
+pub const HISTORY_PREFIX: &str = "$history/";
 const SUPERSEDED_PREFIX: &str = "$superseded/";
 
 /// The client id under which a session waits to be merged into a later one. `random` makes it unique.
@@ -96,6 +98,11 @@ impl SessionRecord {
     pub fn memberships(&self) -> Vec<Membership> {
         let current = self.subscriptions.iter().filter(|granted| granted.is_shared()).map(Membership::from);
         current.chain(self.details.former_groups.iter().cloned()).collect()
+    }
+
+    /// A history searches the times of its messages, and the jobs of a group may have to move to other members.
+    pub(crate) fn needs_whole_queue(&self) -> bool {
+        self.client_id.starts_with(HISTORY_PREFIX) || self.is_placeholder() || !self.memberships().is_empty()
     }
 
     /// See [`Self::into_placeholder`].

@@ -48,6 +48,7 @@ fn session_limits() -> SessionLimits {
         qos0: false,
         slow_qos0: true,
         priorities: Priorities::default(),
+        page: 0,
     };
     SessionLimits {
         queue,

@@ -198,10 +198,6 @@ impl Tables for OpenTables {
             let _ = rows.range::<[u8], _>(range).try_for_each(|(key, value)| visit(key, value));
         }
     }
-
-    fn last_key(&self, table: usize) -> Option<Vec<u8>> {
-        Some(self.volume.read().tables.get(table)?.last_key_value()?.0.to_vec())
-    }
 }
 
 #[cfg(test)]

@@ -190,7 +190,7 @@ async fn search_queue(workers: Workers, session: String, search: Search) -> Comp
     let rank = Arc::new(move |in_flight, delivery: &Delivery| {
         search.rank(in_flight, delivery.tags.receipt()?.id, &delivery.message)
     });
-    let found = workers.look_ahead(&session, rank).await;
+    let found = workers.look_ahead(&session, rank, !keeps_order).await;
     Completion::LookedAhead(found.as_ref().and_then(envelope_of).map(|envelope| (envelope, keeps_order)))
 }
 

@@ -49,7 +49,9 @@ pub(super) async fn moved_sessions(
     let (mut found, mut after) = (Vec::new(), None);
     loop {
         let page = own.scan_sessions(after, PAGE_SESSIONS, with_queues).await?;
-        found.extend(page.items.into_iter().filter(|head| is_moved(head, store, moved)));
+        for head in page.items.into_iter().filter(|head| is_moved(head, store, moved)) {
+            found.push(if head.tail.is_some() { own.with_whole_queue(head).await? } else { head });
+        }
         after = page.next.filter(|next| *next < moved.target);
         if after.is_none() {
             return Ok(found);

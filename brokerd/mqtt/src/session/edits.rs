@@ -17,7 +17,7 @@ impl Session {
     /// Removes messages that the store has refused, unless they were sent meanwhile. `seqs` is sorted.
     pub fn remove_queued(&mut self, seqs: &[u64], out: &mut Outputs) {
         let Some(queue) = self.outbound.queue.existing() else { return };
-        for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
+        for entry in queue.extract_seqs(seqs) {
             record_removal(&entry, &mut out.changes);
         }
     }
@@ -25,7 +25,7 @@ impl Session {
     /// Drops queued messages as a full queue does. `seqs` is sorted.
     pub fn drop_queued(&mut self, seqs: &[u64], out: &mut Outputs) {
         let Some(queue) = self.outbound.queue.existing() else { return };
-        for entry in queue.extract(|entry| seqs.binary_search(&entry.seq).is_ok()) {
+        for entry in queue.extract_seqs(seqs) {
             out.drop_entry(DropReason::QueueFull, &entry, None);
             out.fills = true;
             record_removal(&entry, &mut out.changes);
@@ -36,18 +36,25 @@ impl Session {
 impl Session {
     /// The sequence numbers and bodies of up to `most` queued messages after `seq`. Those in flight are left out.
     pub fn queued_after(&self, seq: u64, most: usize) -> Vec<(u64, Option<&Delivery>)> {
-        let mut queued: Vec<_> =
-            self.outbound.queue.after_seq(seq, most).map(|it| (it.seq, it.body.as_ref())).collect();
-        queued.sort_unstable_by_key(|(seq, _)| *seq); // each priority has its own order
-        queued.truncate(most);
-        queued
+        self.outbound.queue.after_seq(seq, most).into_iter().map(|(meta, body)| (meta.seq, body)).collect()
     }
 
-    /// The sequence number, size and body of each message in flight or in the queue. The size is the one that counts for the
-    /// limit, which is smaller than `heap_size` for a restored message.
-    pub fn sized_messages(&self) -> impl Iterator<Item = (u64, usize, Option<&Delivery>)> {
-        let in_flight = self.outbound.in_flight.iter().filter(|one| !one.is_released).map(|one| &one.entry);
-        in_flight.chain(self.outbound.queue.iter()).map(|entry| (entry.seq, entry.size, entry.body.as_ref()))
+    /// Each counted message in flight or in the queue, with its body unless only the store has it. The size is the one that
+    /// counts for the limit.
+    pub fn messages(&self) -> impl Iterator<Item = (MessageMeta, Option<&Delivery>)> {
+        self.staged_entries().flat_map(|(stage, entry)| entry.messages(stage))
+    }
+
+    /// How many messages in flight or in the queue are selected. Asks only once for a run of stored messages.
+    pub fn count_where(&self, is_selected: impl Fn(&MessageMeta, Option<&Delivery>) -> bool) -> usize {
+        let selected =
+            self.staged_entries().filter(|(stage, entry)| is_selected(&entry.meta(*stage), entry.body.as_ref()));
+        selected.map(|(_, entry)| entry.count()).sum()
+    }
+
+    fn staged_entries(&self) -> impl Iterator<Item = (Stage, &Entry)> {
+        let in_flight = self.outbound.in_flight.iter().map(|one| (one.stage(), &one.entry));
+        in_flight.chain(self.outbound.queue.iter().map(|entry| (Stage::Queued, entry)))
     }
 
     /// Puts a dropped message back at its place, even beyond the limits. The store must still have it.
@@ -101,30 +108,23 @@ impl Session {
     #[must_use]
     pub fn list_in_flight(&self, after: u64, most: usize) -> Vec<Listed> {
         let all = (1..).zip(self.outbound.in_flight.iter());
-        let listed = all.filter(|(position, _)| *position > after).take(most).map(|(position, one)| {
-            let (meta, body) =
-                one.entry.export(if one.is_released { Stage::Released(one.id) } else { Stage::Sent(one.id) });
-            (position, meta, body)
-        });
-        listed.collect()
+        let listed = all.filter(|(position, _)| *position > after).take(most);
+        listed.map(|(position, one)| (position, one.entry.meta(one.stage()), one.entry.body.clone())).collect()
     }
 
     /// Up to `most` queued messages after the position `after`. Only a stored session has positions that outlast a delivery.
     #[must_use]
     pub fn list_queued(&self, after: u64, most: usize) -> Vec<Listed> {
         let queue = &self.outbound.queue;
-        let mut entries: Vec<(u64, &Entry)> = if self.outbound.is_stored {
-            queue.after_seq(after, most).map(|entry| (entry.seq, entry)).collect()
-        } else {
-            let rest = queue.iter().skip(usize::try_from(after).unwrap_or(usize::MAX));
-            rest.take(most).zip(1..).map(|(entry, number)| (after + number, entry)).collect()
-        };
-        entries.sort_unstable_by_key(|(position, _)| *position); // each priority has its own order
-        let listed = entries.into_iter().take(most).map(|(position, entry)| {
-            let (meta, body) = entry.export(Stage::Queued);
-            (position, meta, body)
-        });
-        listed.collect()
+        if self.outbound.is_stored {
+            return queue
+                .after_seq(after, most)
+                .into_iter()
+                .map(|(meta, body)| (meta.seq, meta, body.cloned()))
+                .collect();
+        }
+        let rest = queue.iter().skip(usize::try_from(after).unwrap_or(usize::MAX)).take(most).zip(1..);
+        rest.map(|(entry, number)| (after + number, entry.meta(Stage::Queued), entry.body.clone())).collect()
     }
 
     /// Removes up to `most` messages from the front of the queue. Returns their number.

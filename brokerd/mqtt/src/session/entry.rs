@@ -1,8 +1,9 @@
-//! A message in the queue or window of a session. While the client is offline, a stored message may lack its body, but
-//! its size and expiry remain known.
+//! A message in the queue or window of a session. A stored message may lack its body, but its size and expiry remain
+//! known.
 
 use std::sync::Arc;
 
+use super::run::Run;
 use super::{Delivery, MessageMeta, Stage};
 use crate::{Qos, Time};
 
@@ -15,22 +16,31 @@ pub(super) struct Entry {
     pub(super) expires_at: Option<Time>,
     /// `None` while only the store has it.
     pub(super) body: Option<Delivery>,
+    /// Only in a queue, and without a body.
+    pub(super) run: Option<Box<Run>>,
 }
 
 impl Entry {
     pub(super) fn new(seq: u64, delivery: Delivery) -> Self {
         let message = &delivery.message;
         let (size, expires_at) = (message.heap_size(), message.expires_at);
-        Self { seq, qos: delivery.qos, size, expires_at, body: Some(delivery) }
+        Self { seq, qos: delivery.qos, size, expires_at, body: Some(delivery), run: None }
     }
 
     pub(super) const fn without_body(seq: u64, qos: Qos, size: usize, expires_at: Option<Time>) -> Self {
-        Self { seq, qos, size, expires_at, body: None }
+        Self { seq, qos, size, expires_at, body: None, run: None }
     }
 
-    pub(super) fn export(&self, stage: Stage) -> (MessageMeta, Option<Delivery>) {
-        let Self { seq, qos, size, expires_at, .. } = *self;
-        (MessageMeta { seq, qos, size, expires_at, stage }, self.body.clone())
+    /// For a run, this describes an average message with the first number.
+    pub(super) fn meta(&self, stage: Stage) -> MessageMeta {
+        let (size, expires_at) = (self.size / self.count(), self.last_expiry());
+        MessageMeta { seq: self.seq, qos: self.qos, size, expires_at, stage }
+    }
+
+    /// Each of its messages whose number is known.
+    pub(super) fn messages(&self, stage: Stage) -> impl Iterator<Item = (MessageMeta, Option<&Delivery>)> {
+        let meta = self.meta(stage);
+        self.seqs().map(move |seq| (MessageMeta { seq, ..meta }, self.body.as_ref()))
     }
 
     /// Whether the store has this message too. It does not store QoS 0.
@@ -38,13 +48,15 @@ impl Entry {
         self.seq != 0 && self.qos != Qos::AtMostOnce
     }
 
+    /// Whether all its messages have expired.
     pub(super) fn is_expired(&self, now: Time) -> bool {
-        self.expires_at.is_some_and(|at| at <= now)
+        self.expires_at.is_some_and(|at| at <= now) && self.last_expiry().is_some_and(|at| at <= now)
     }
 
     /// Makes the message expire earlier, because it is older than assumed.
     pub(super) fn shorten_expiry(&mut self, millis: u64) {
         self.expires_at = self.expires_at.map(|at| at.before_millis(millis));
+        self.shorten_last_expiry(millis);
         if let Some(body) = self.body.as_mut().filter(|body| body.message.expires_at != self.expires_at) {
             Arc::make_mut(&mut body.message).expires_at = self.expires_at;
         }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::entry::Entry;
@@ -30,33 +29,17 @@ impl Outbound {
 
     /// Makes the messages up to `last_seq` expire earlier, because they are older than assumed.
     pub(super) fn shorten_expiry(&mut self, millis: u64, last_seq: u64) {
-        self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.shorten_expiry(millis));
-    }
-
-    pub(super) fn seqs_without_body(&self) -> impl Iterator<Item = u64> {
-        let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing()).map(|one| one.entry.seq);
-        in_flight.chain(self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq))
-    }
-
-    /// The first message without a body after a sequence number.
-    pub(super) fn first_without_body_after(&self, after: u64) -> Option<u64> {
-        let in_flight = self.in_flight.iter().filter(|one| one.is_body_missing() && one.entry.seq > after);
-        in_flight.map(|one| one.entry.seq).chain(self.queue.first_without_body(after)).min()
-    }
-
-    pub(super) fn load(&mut self, seq: u64, delivery: Delivery) {
-        let in_flight = self.in_flight.iter_mut().find(|one| one.entry.seq == seq && !one.is_released);
-        let place = in_flight.map_or_else(|| self.queue.find(seq), |one| Some(&mut one.entry));
-        if let Some(place) = place {
-            place.load(delivery);
+        if let Some(queue) = self.queue.existing() {
+            queue.split_at(last_seq.saturating_add(1));
         }
+        self.entries_mut().filter(|place| place.seq <= last_seq).for_each(|place| place.shorten_expiry(millis));
     }
 
     /// Removes duplicates and sorts the messages of each publisher. Those in `model` come first, in its order. Moved
     /// messages get new sequence numbers, because the store sorts by these.
     pub(super) fn dedup_and_sort(&mut self, after: u64, model: &[CopyId], priorities: &Priorities, out: &mut Outputs) {
         // Some bodies are only in the store, under their current numbers. Those messages and earlier ones do not move.
-        let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(|place| place.seq).max();
+        let fixed = self.queue.iter().filter(|place| place.body.is_none()).map(Entry::last_seq).max();
         let after = after.max(fixed.unwrap_or_default());
         let identity = |place: &Entry| place.body.as_ref().map(Delivery::copy_id).filter(|(id, _)| id.sequence != 0);
         let queued = self.queue.iter().filter(|place| place.seq <= after);
@@ -99,19 +82,6 @@ impl Outbound {
             let rank = Queue::rank(topic, priorities);
             self.queue.push(place, rank, priorities);
         }
-    }
-
-    pub(super) fn forget_missing(&mut self, names: &RangeInclusive<u64>, out: &mut Outputs) -> usize {
-        let first = self.first_without_body_after(names.start().saturating_sub(1));
-        if first.is_none_or(|first| !names.contains(&first)) {
-            return 0; // nearly always: the scans below read the whole queue
-        }
-        let lost: Vec<u64> = self.seqs_without_body().filter(|seq| names.contains(seq)).collect();
-        let is_lost = |place: &Entry| place.body.is_none() && names.contains(&place.seq);
-        self.in_flight.retain(|one| one.is_released || !is_lost(&one.entry));
-        drop(self.queue.extract(is_lost));
-        out.changes.extend(lost.iter().map(|seq| super::Change::Gone { seq: *seq }));
-        lost.len()
     }
 }
 
@@ -183,8 +153,9 @@ mod tests {
         let mut message = Message::new("t", &[], b"x");
         message.expires_at = Some(now); // as read with a clock that was set forward by an hour
         let (message, qos, tags) = (Arc::new(message), Qos::AtLeastOnce, crate::Tags::default());
-        outbound.load(1, Delivery { message, qos, retain: false, tags, shared: None });
-        let body = outbound.queue.find(1).and_then(|place| place.body.clone());
+        let delivery = Delivery { message, qos, retain: false, tags, shared: None };
+        outbound.entries_mut().for_each(|place| place.load(delivery.clone()));
+        let body = outbound.queue.front().and_then(|place| place.body.clone());
         assert_eq!(body.map(|body| body.message.expires_at), Some(Some(end)));
     }
 

@@ -38,7 +38,7 @@ impl Session {
     }
 
     /// Returns messages after sequence number `after`, in order, and whether more follow. A page has at most `most`
-    /// messages, and ends once it has `bytes` bytes.
+    /// messages, and ends once it has `bytes` bytes, or before [`Self::uncounted_after`].
     #[must_use]
     pub fn page(&self, after: u64, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
         self.outbound.page(after, most, bytes)
@@ -72,19 +72,22 @@ impl Outbound {
     }
 
     fn page(&self, after: u64, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
-        let in_flight = self.in_flight.iter().filter(|one| one.entry.seq > after);
-        let mut page: Vec<_> = in_flight.map(|one| (one.stage(), &one.entry)).collect();
-        page.extend(self.queue.after_seq(after, most + 1).map(|place| (Stage::Queued, place)));
-        page.sort_unstable_by_key(|(_, place)| place.seq);
+        let uncounted = self.queue.uncounted_from();
+        let is_listed = |seq| seq > after && uncounted.is_none_or(|from| seq < from);
+        let in_flight = self.in_flight.iter().filter(|one| is_listed(one.entry.seq));
+        let mut page = self.queue.after_seq(after, most.saturating_add(1));
+        page.extend(in_flight.flat_map(|one| one.entry.messages(one.stage())));
+        page.sort_unstable_by_key(|(meta, _)| meta.seq);
         let mut size = 0;
-        let fits = |(_, place): &&(Stage, &Entry)| {
+        let fits = |(meta, _): &&(MessageMeta, _)| {
             let is_room = size < bytes;
-            size += place.size;
+            size += meta.size;
             is_room
         };
-        let count = page.iter().take(most).take_while(fits).count();
-        let messages = page[..count].iter().map(|(stage, place)| place.export(*stage)).collect();
-        (messages, count < page.len())
+        let messages: Vec<_> =
+            page.iter().take(most).take_while(fits).map(|(meta, body)| (*meta, body.cloned())).collect();
+        let has_more = messages.len() < page.len() || uncounted.is_some();
+        (messages, has_more)
     }
 
     pub(super) fn append(&mut self, message: MessageMeta, body: Option<Delivery>, priorities: &Priorities) {
@@ -106,7 +109,7 @@ impl Outbound {
 }
 
 impl InFlight {
-    const fn stage(&self) -> Stage {
+    pub(super) const fn stage(&self) -> Stage {
         if self.is_released { Stage::Released(self.id) } else { Stage::Sent(self.id) }
     }
 }
@@ -123,8 +126,16 @@ mod tests {
     fn limits() -> SessionLimits {
         let priorities = Priorities::new([("high".into(), 9)], false);
         let (when_full, qos0, slow_qos0) = (WhenFull::DropNewest, true, true);
-        let queue =
-            QueueLimits { depth: 100, bytes: 1 << 20, flowing_bytes: 0, when_full, qos0, slow_qos0, priorities };
+        let queue = QueueLimits {
+            depth: 100,
+            bytes: 1 << 20,
+            flowing_bytes: 0,
+            when_full,
+            qos0,
+            slow_qos0,
+            priorities,
+            page: 0,
+        };
         SessionLimits {
             queue,
             write_buffer: 1 << 16,

@@ -21,10 +21,12 @@ mod negotiate;
 mod outbound;
 mod outputs;
 mod packets;
+mod paging;
 mod persistence;
 mod queue;
 mod queue_bound;
 mod reclaim;
+mod run;
 mod sending;
 mod state;
 mod subscription_table;
@@ -54,6 +56,7 @@ pub use migration::Moving;
 pub use negotiate::{Negotiated, ServerLimits, negotiate};
 pub use outbound::{CopyId, Delivery};
 pub use outputs::{Closing, Event, LargePayload, Outputs, Tally};
+pub use paging::{PAGE_BYTES, Recount};
 pub use persistence::{MessageMeta, SessionSnapshot, Stage};
 pub use queue::Priorities;
 pub use queue_bound::{QueueLimits, WhenFull};
@@ -101,6 +104,7 @@ impl Default for SessionLimits {
                 qos0: false,
                 slow_qos0: true,
                 priorities: Priorities::default(),
+                page: 0,
             },
             write_buffer: 64 << 10,
             max_subscriptions: 0,

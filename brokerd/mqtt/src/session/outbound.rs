@@ -66,7 +66,7 @@ pub(super) struct Outbound {
     pub(super) bodies: Bodies,
 }
 
-/// Where the bodies of a stored session's new messages are while its client is offline.
+/// Where the bodies of a stored session's new messages are, while its client is offline or its queue is long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Bodies {
     #[default]
@@ -141,7 +141,7 @@ impl Outbound {
                 return;
             }
             let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
-            self.enqueue(delivery.clone(), &limits.queue, bound, self.holds_bodies(), now, out);
+            self.enqueue(delivery.clone(), &limits.queue, bound, false, now, out);
             return;
         };
         let is_free = !self.has_backlog() && out.has_capacity(limits.write_buffer) && !connection.is_on_hold;
@@ -176,7 +176,7 @@ impl Outbound {
         delivery: Delivery,
         limits: &QueueLimits,
         bound: QueueCapacity,
-        is_held: bool,
+        is_connected: bool,
         now: Time,
         out: &mut Outputs,
     ) {
@@ -191,11 +191,13 @@ impl Outbound {
         if let Some(delivery) = place.body.clone().filter(|_| place.is_stored()) {
             out.changes.push(Change::Queued { seq: place.seq, delivery, id: None });
         }
-        if !is_held {
+        let (is_first, is_held) = (self.queue.is_empty(), is_connected || self.holds_bodies());
+        if place.is_stored() && !self.holds_bodies() && (!is_connected || self.is_too_long_for_memory(limits)) {
             place.unload();
+            self.queue.push_stored(place, rank, &limits.priorities, limits.run_bytes());
+        } else {
+            self.queue.push(place, rank, &limits.priorities);
         }
-        let is_first = self.queue.is_empty();
-        self.queue.push(place, rank, &limits.priorities);
         let is_half_full = self.queue.len() * 2 >= limits.depth || self.queue.bytes() * 2 >= limits.bytes;
         out.fills |= is_held && (is_first || is_half_full) || limits.refuses(self.queue.bytes());
     }
@@ -208,6 +210,13 @@ impl Outbound {
         now: Time,
         out: &mut Outputs,
     ) {
+        if self.has_backlog() {
+            self.send_loaded(connection, limits, now, out);
+            out.fills |= self.is_stored && self.may_need_page(&limits.queue);
+        }
+    }
+
+    fn send_loaded(&mut self, connection: &mut Connection, limits: &SessionLimits, now: Time, out: &mut Outputs) {
         let window = usize::from(connection.window);
         while out.has_capacity(limits.write_buffer) && !connection.is_on_hold {
             // The window has no holes while messages must be sent again.

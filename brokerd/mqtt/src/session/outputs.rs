@@ -74,7 +74,7 @@ pub struct Outputs {
     /// only after storing these and all earlier `changes`.
     pub promises: bool,
     /// Whether the queue of a connected client became non-empty or is at least half full, or the queue of any client
-    /// was full or must refuse messages. See also [`Self::list_drops`].
+    /// was full or must refuse messages, or [`super::Session::next_page`] may have a page. See also [`Self::list_drops`].
     pub fills: bool,
     /// Whether a message above QoS 0 did not fit into a queue with [`super::WhenFull::Refuse`].
     pub overflows: bool,

@@ -1,12 +1,10 @@
 //! The stored form of a session, and its restoration.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::entry::Entry;
 use super::outbound::Outbound;
 use super::subscriptions::Subscriptions;
-use super::{Delivery, Granted, Inbound, Outputs, Session, SessionLimits, Will};
+use super::{Granted, Inbound, Outputs, Session, SessionLimits, Will};
 use crate::{PacketId, Qos, Time, Version};
 
 /// A stored session without its messages. It changes when the client connects, subscribes or disconnects.
@@ -83,8 +81,7 @@ impl Session {
         }
     }
 
-    /// Restores a session without a connection. `messages` must be in the order of their sequence numbers. Load their
-    /// bodies before the session gets a connection. If the session was connected, its connection ended at `now`.
+    /// Restores a session without a connection. `messages` must be in the order of their sequence numbers. If the session was connected, its connection ended at `now`.
     #[must_use]
     pub fn restore(
         client_id: Arc<str>,
@@ -110,31 +107,6 @@ impl Session {
         self.outbound.free_ids = 0;
     }
 
-    /// Drops the bodies that are stored elsewhere. Only for a session without a connection.
-    pub fn unload(&mut self) {
-        self.outbound.entries_mut().for_each(Entry::unload);
-    }
-
-    /// The first message without a body. The session must not get a connection while there is one. Messages that arrive
-    /// meanwhile keep their bodies.
-    pub fn missing(&mut self) -> Option<u64> {
-        self.missing_after(0)
-    }
-
-    /// Like [`Self::missing`], for sequence numbers above `after`. Does not read the queue before them.
-    pub fn missing_after(&mut self, after: u64) -> Option<u64> {
-        self.outbound.hold_bodies();
-        if self.is_history() {
-            return None; // it gets no connection
-        }
-        self.outbound.first_without_body_after(after)
-    }
-
-    /// Restores the body of a message.
-    pub fn load(&mut self, seq: u64, delivery: Delivery) {
-        self.outbound.load(seq, delivery);
-    }
-
     /// Sorts the messages after sequence number `after`, so that each publisher's messages are in order. Removes
     /// duplicates that arrived by two paths. Only for a session without a connection, with all bodies loaded.
     pub fn arrange(&mut self, after: u64, limits: &SessionLimits, out: &mut Outputs) {
@@ -147,11 +119,5 @@ impl Session {
             return self.outbound.sort_end_of_history(after, model, out);
         }
         self.outbound.dedup_and_sort(after, model, &limits.queue.priorities, out);
-    }
-
-    /// Removes the messages with these sequence numbers that have no body, because the store could not read them.
-    /// Returns their number.
-    pub fn forget_missing(&mut self, names: &RangeInclusive<u64>, out: &mut Outputs) -> usize {
-        self.outbound.forget_missing(names, out)
     }
 }

@@ -3,11 +3,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 use super::entry::Entry;
 use super::lazy::EmptyValue;
 use super::reclaim::Reclaim;
+use super::{Delivery, MessageMeta, Stage};
 use crate::{Time, topic};
+
+/// A list has space for this many entries from the start, so a run would save nothing.
+const MIN_ENTRIES_FOR_RUNS: usize = 4;
 
 /// The rules that let some messages leave a queue before others.
 #[derive(Clone, Debug, Default)]
@@ -35,11 +40,15 @@ impl Priorities {
 /// Without priorities, the queue is a single list without any lookups.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Messages without a rule.
+    /// Messages without a rule. Only these form runs.
     unranked: VecDeque<Entry>,
     /// Messages with a priority, if any.
     ranked: Option<Box<PriorityLists>>,
     bytes: usize,
+    /// The messages in runs, without the first one of each.
+    folded: usize,
+    /// The first number of the uncounted run. It is only ever read from its front.
+    uncounted_from: Option<u64>,
     /// No message is larger than this.
     max_size: usize,
     /// Whether a message has exactly that size.
@@ -53,6 +62,8 @@ impl EmptyValue for Queue {
         unranked: VecDeque::new(),
         ranked: None,
         bytes: 0,
+        folded: 0,
+        uncounted_from: None,
         max_size: 0,
         is_max_exact: false,
         history_kib: None,
@@ -75,7 +86,12 @@ struct PriorityLists {
 pub(super) struct Rank(Option<u8>);
 
 impl Queue {
+    /// The number of messages.
     pub(super) fn len(&self) -> usize {
+        self.entry_count() + self.folded
+    }
+
+    pub(super) fn entry_count(&self) -> usize {
         self.unranked.len() + self.ranked.as_ref().map_or(0, |ranked| ranked.len)
     }
 
@@ -87,11 +103,38 @@ impl Queue {
         self.bytes
     }
 
+    pub(super) const fn uncounted_from(&self) -> Option<u64> {
+        self.uncounted_from
+    }
+
+    #[inline]
+    fn count_in(&mut self, entry: &Entry) {
+        self.bytes += entry.size;
+        if entry.run.is_some() {
+            self.folded += entry.count() - 1;
+            if entry.is_uncounted() {
+                self.uncounted_from = Some(entry.seq);
+            }
+        } else if entry.size >= self.max_size {
+            (self.max_size, self.is_max_exact) = (entry.size, true);
+        }
+    }
+
+    #[inline]
+    fn count_out(&mut self, entry: &Entry) {
+        self.bytes -= entry.size;
+        self.is_max_exact &= entry.size < self.max_size;
+        if entry.run.is_some() {
+            self.folded -= entry.count() - 1;
+            self.uncounted_from.take_if(|from| *from == entry.seq);
+        }
+    }
+
     /// Whether a message has at least this size. A full queue asks this for every message that it drops, so the answer
     /// rarely needs a search.
     pub(super) fn has_size_at_least(&mut self, size: usize) -> bool {
         if self.max_size >= size && !self.is_max_exact {
-            self.max_size = self.iter().map(|place| place.size).max().unwrap_or(0);
+            self.max_size = self.iter().filter(|place| place.run.is_none()).map(|place| place.size).max().unwrap_or(0);
             self.is_max_exact = true;
         }
         self.max_size >= size
@@ -103,10 +146,7 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, place: Entry, rank: Rank, priorities: &Priorities) {
-        self.bytes += place.size;
-        if place.size >= self.max_size {
-            (self.max_size, self.is_max_exact) = (place.size, true);
-        }
+        self.count_in(&place);
         let Some(priority) = rank.0.filter(|_| self.history_kib.is_none()) else {
             return self.unranked.push_back(place);
         };
@@ -116,9 +156,60 @@ impl Queue {
         ranked.lists.entry(priority).or_default().push_back(place);
     }
 
+    /// Like [`Self::push`], for a message without a body. It joins the last run, up to `run_bytes`.
+    pub(super) fn push_stored(&mut self, place: Entry, rank: Rank, priorities: &Priorities, run_bytes: usize) {
+        let may_join = rank.0.is_none() && self.unranked.len() >= MIN_ENTRIES_FOR_RUNS;
+        if may_join && self.unranked.back_mut().is_some_and(|last| last.absorb(&place, run_bytes)) {
+            (self.bytes, self.folded, self.is_max_exact) = (self.bytes + place.size, self.folded + 1, false);
+        } else {
+            self.push(place, rank, priorities);
+        }
+    }
+
+    /// Replaces the entries without a priority that have these numbers. A run that crosses a bound is split first. New
+    /// entries without a body form runs of up to `run_bytes`.
+    pub(super) fn rewrite(
+        &mut self,
+        seqs: &RangeInclusive<u64>,
+        run_bytes: usize,
+        replace: impl FnOnce(Vec<Entry>) -> Vec<Entry>,
+    ) {
+        let from = self.split_at(*seqs.start());
+        let to = seqs.end().checked_add(1).map_or(self.unranked.len(), |end| self.split_at(end)).max(from);
+        // A rotation moves only the shorter side, and the ends of a queue are where it changes.
+        self.unranked.rotate_left(from);
+        let old: Vec<Entry> = self.unranked.drain(..to - from).collect();
+        old.iter().for_each(|entry| self.count_out(entry));
+        let later = self.unranked.len() - from;
+        for entry in replace(old) {
+            let run_bytes = if self.unranked.len() > later { run_bytes } else { 0 };
+            self.push_stored(entry, Rank(None), &Priorities::default(), run_bytes);
+        }
+        self.unranked.rotate_left(later);
+        if self.unranked.len() < self.unranked.capacity() / 4 {
+            self.unranked.shrink_to(self.unranked.len() * 2);
+        }
+    }
+
+    /// Returns the position of the first entry from this number on, after splitting the run that covers it.
+    pub(super) fn split_at(&mut self, seq: u64) -> usize {
+        let at = self.unranked.partition_point(|entry| entry.seq < seq);
+        let covering = at.checked_sub(1).filter(|before| self.unranked[*before].last_seq() >= seq);
+        if let Some(mut run) = covering.and_then(|before| self.unranked.remove(before)) {
+            self.count_out(&run);
+            let rest = run.split_off(seq);
+            for (offset, part) in std::iter::once(run).chain(rest).enumerate() {
+                self.count_in(&part);
+                self.unranked.insert(at - 1 + offset, part);
+            }
+        }
+        at
+    }
+
     /// Like [`Self::push`], for a message that may be older than others.
     pub(super) fn insert(&mut self, place: Entry, rank: Rank, priorities: &Priorities) {
         let seq = place.seq;
+        self.split_at(seq);
         self.push(place, rank, priorities);
         for list in self.lists() {
             if let Some(place) = list.pop_back_if(|last| last.seq == seq) {
@@ -131,7 +222,7 @@ impl Queue {
         self.push(place, Rank(None), &Priorities::default());
     }
 
-    /// The messages without a priority.
+    /// The entries without a priority.
     pub(super) const fn unranked(&self) -> &VecDeque<Entry> {
         &self.unranked
     }
@@ -181,7 +272,25 @@ impl Queue {
         self.pop_from(Rank(Some(expired)))
     }
 
-    /// Removes all selected messages, and returns them in sending order.
+    /// Removes the messages with these sorted numbers.
+    pub(super) fn extract_seqs(&mut self, seqs: &[u64]) -> Vec<Entry> {
+        let mut taken = Vec::new();
+        for &seq in seqs {
+            let at = self.unranked.partition_point(|entry| entry.seq <= seq);
+            taken.extend(at.checked_sub(1).and_then(|at| self.take_member(at, seq)));
+        }
+        let is_single = |entry: &Entry| entry.count() == 1 && !entry.is_uncounted();
+        taken.extend(self.extract(|entry| seqs.binary_search(&entry.seq).is_ok() && is_single(entry)));
+        taken
+    }
+
+    fn take_member(&mut self, at: usize, seq: u64) -> Option<Entry> {
+        let member = self.unranked.get_mut(at)?.take_member(seq)?;
+        (self.bytes, self.folded) = (self.bytes - member.size, self.folded - 1);
+        Some(member)
+    }
+
+    /// Removes all selected entries, and returns them in sending order.
     pub(super) fn extract(&mut self, is_taken: impl Fn(&Entry) -> bool) -> Vec<Entry> {
         if !self.iter().any(&is_taken) {
             return Vec::new();
@@ -212,8 +321,7 @@ impl Queue {
         if let Some(ranked) = &mut self.ranked {
             ranked.len = ranked.lists.values().map(VecDeque::len).sum();
         }
-        self.bytes -= taken.iter().map(|place| place.size).sum::<usize>();
-        self.is_max_exact = false;
+        taken.iter().for_each(|place| self.count_out(place));
         self.free_empty_lists();
         taken
     }
@@ -226,31 +334,39 @@ impl Queue {
         self.lists().into_iter().flatten()
     }
 
-    /// The messages after a sequence number, at most `most` from each list. Each list is sorted by sequence number.
-    pub(super) fn after_seq(&self, seq: u64, most: usize) -> impl Iterator<Item = &Entry> {
+    /// The entries of each list that have a message after a sequence number. Each list is sorted by it.
+    fn lists_after(&self, seq: u64) -> impl Iterator<Item = impl Iterator<Item = &Entry>> {
         let ranked = self.ranked.iter().flat_map(|ranked| ranked.lists.values());
-        std::iter::once(&self.unranked).chain(ranked).flat_map(move |list| {
-            let from = list.partition_point(|place| place.seq <= seq);
-            list.range(from..).take(most)
-        })
+        let lists = std::iter::once(&self.unranked).chain(ranked);
+        lists.map(move |list| list.range(list.partition_point(|place| place.last_seq() <= seq)..))
+    }
+
+    /// Up to `most` messages after a sequence number, in order. They end where the uncounted ones begin.
+    pub(super) fn after_seq(&self, seq: u64, most: usize) -> Vec<(MessageMeta, Option<&Delivery>)> {
+        let end = self.uncounted_from.unwrap_or(u64::MAX);
+        let mut found = Vec::new();
+        for list in self.lists_after(seq) {
+            let messages = list.take_while(|place| place.seq < end).flat_map(|place| place.messages(Stage::Queued));
+            found.extend(messages.filter(|(meta, _)| meta.seq > seq).take(most));
+        }
+        found.sort_unstable_by_key(|(meta, _)| meta.seq);
+        found.truncate(most);
+        found
     }
 
     /// The first message after a sequence number whose body is only in the store.
     pub(super) fn first_without_body(&self, after: u64) -> Option<u64> {
-        let ranked = self.ranked.iter().flat_map(|ranked| ranked.lists.values());
-        let first = |list: &VecDeque<Entry>| {
-            let from = list.partition_point(|place| place.seq <= after);
-            list.range(from..).find(|place| place.body.is_none()).map(|place| place.seq)
-        };
-        std::iter::once(&self.unranked).chain(ranked).filter_map(first).min()
+        let entries = self.lists_after(after).filter_map(|mut list| list.find(|place| place.body.is_none()));
+        // An uncounted run can be read only from its front.
+        entries.map(|place| place.seqs().find(|seq| *seq > after).unwrap_or(place.seq)).min()
     }
 
-    /// Finds a message by sequence number. Each list is sorted by it.
-    pub(super) fn find(&mut self, seq: u64) -> Option<&mut Entry> {
-        self.lists().into_iter().find_map(|list| {
-            let at = list.binary_search_by_key(&seq, |place| place.seq).ok()?;
-            list.get_mut(at)
-        })
+    pub(super) fn ranked_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.ranked.iter_mut().flat_map(|ranked| ranked.lists.values_mut().flatten())
+    }
+
+    pub(super) const fn has_ranked(&self) -> bool {
+        self.ranked.is_some()
     }
 
     /// Moves every message to its proper list, which was unknown while the bodies were missing.
@@ -291,9 +407,15 @@ impl Queue {
         ranked.lists.first_key_value().map(|(priority, _)| Rank(Some(*priority)))
     }
 
+    /// Removes one message, also from a run. `None` if the first messages are uncounted.
     fn pop_from(&mut self, rank: Rank) -> Option<Entry> {
         let list = match rank.0 {
-            None => &mut self.unranked,
+            None => match self.unranked.front()? {
+                first if first.run.is_none() => &mut self.unranked,
+                first if first.is_uncounted() => return None,
+                first if first.count() > 1 => return self.take_member(0, first.seq),
+                _ => &mut self.unranked,
+            },
             Some(priority) => {
                 let ranked = self.ranked.as_mut()?;
                 ranked.len -= 1;
@@ -302,8 +424,7 @@ impl Queue {
         };
         let place = list.pop_front()?;
         let is_empty = list.is_empty();
-        self.bytes -= place.size;
-        self.is_max_exact &= place.size < self.max_size;
+        self.count_out(&place);
         if is_empty {
             self.free_empty_lists();
         }

@@ -25,6 +25,8 @@ pub struct QueueLimits {
     pub slow_qos0: bool,
     /// The priorities of topics. Messages of the lowest priority are dropped first.
     pub priorities: Priorities,
+    /// How many messages of a stored queue are read ahead for a connected client. With 0, it has all of them in memory.
+    pub page: usize,
 }
 
 /// The policy for a full queue.
@@ -95,7 +97,8 @@ impl Outbound {
         let size = delivery.message.heap_size();
         let queue = &mut self.queue;
         let is_full = |queue: &mut Queue| !bound.has_capacity(queue, size);
-        if !is_full(queue) {
+        // An estimate is no reason to drop a message.
+        if !is_full(queue) || queue.uncounted_from().is_some() {
             return true;
         }
         while let Some(expired) = is_full(queue).then(|| queue.pop_expired(now)).flatten() {
@@ -118,8 +121,7 @@ impl Outbound {
             return;
         }
         for expired in self.queue.extract(|place| place.is_expired(now)) {
-            out.drop_entry(DropReason::Expired, &expired, None);
-            record_removal(&expired, &mut out.changes);
+            drop_as_expired(&expired, out);
         }
     }
 
@@ -128,6 +130,14 @@ impl Outbound {
         let dropped = self.queue.extract(topic);
         dropped.iter().for_each(|place| record_removal(place, changes));
         dropped.len()
+    }
+}
+
+/// Drops all messages of an entry that has left its queue.
+pub(super) fn drop_as_expired(entry: &Entry, out: &mut Outputs) {
+    for seq in entry.seqs() {
+        out.drop_entry(DropReason::Expired, entry, None);
+        out.changes.extend(entry.is_stored().then_some(Change::Gone { seq }));
     }
 }
 

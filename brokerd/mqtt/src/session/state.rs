@@ -110,12 +110,12 @@ impl Session {
         self.outbound.undelivered()
     }
 
-    /// The messages that the client still needs, in sending order and without the first `skip`. Each has its sequence
-    /// number in the store, its packet identifier if it is in flight, and its body unless only the store has it.
-    pub fn waiting(&self, skip: usize) -> impl Iterator<Item = (u64, Option<PacketId>, Option<&Delivery>)> {
-        let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.entry)).skip(skip);
-        let queued = self.outbound.queue.iter().skip(skip.saturating_sub(self.outbound.in_flight.len()));
-        in_flight.chain(queued.map(|place| (None, place))).map(|(id, place)| (place.seq, id, place.body.as_ref()))
+    /// The messages that the client still needs, with only the first one of each run. Each has its sequence number in the
+    /// store, its packet identifier if it is in flight, and its body unless only the store has it.
+    pub fn waiting(&self) -> impl Iterator<Item = (u64, Option<PacketId>, Option<&Delivery>)> {
+        let in_flight = self.outbound.in_flight.iter().map(|one| (Some(one.id), &one.entry));
+        let queued = self.outbound.queue.iter().map(|place| (None, place));
+        in_flight.chain(queued).map(|(id, place)| (place.seq, id, place.body.as_ref()))
     }
 
     /// The delivery that this packet from the client would acknowledge: its QoS, and its body unless only the store has

@@ -34,8 +34,7 @@ impl LateClock {
             let record = head.record.as_ref()?;
             let detached_at = record.detached_at.map(|at| clock.to_time(at));
             // The record may be older than the queue.
-            let last_seq = head.queue.iter().map(|waiting| waiting.seq).max().unwrap_or(0);
-            Some(RestoredSession { sid: head.sid, detached_at, last_seq })
+            Some(RestoredSession { sid: head.sid, detached_at, last_seq: head.last_seq() })
         };
         let restored_sessions = |of: &Restored| of.sessions.iter().filter_map(one).collect();
         Self {

@@ -5,7 +5,7 @@
 //! the last [arrival](crate::Coming) that it included, and is asked again for later arrivals. The export is complete
 //! once every node was asked again and none reported [`ExportChunk::is_unsettled`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use mqtt::MessageId;
 
@@ -54,14 +54,19 @@ enum NextSession {
 enum ExportPosition {
     Delayed(Option<MessageId>),
     Session(NextSession),
-    /// The deliveries of a session after a sequence number.
-    Queue {
-        sid: Sid,
-        after: u64,
-        then: NextSession,
-    },
+    Queue(QueuePosition, NextSession),
     Retained(Option<Box<str>>),
     End,
+}
+
+/// The deliveries of a session after a sequence number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct QueuePosition {
+    sid: Sid,
+    after: u64,
+    /// As of the first reading. The rest of a long queue needs no further look at its session.
+    last_in_flight: u64,
+    last: u64,
 }
 
 struct Export<'a> {
@@ -177,7 +182,7 @@ impl<'a> Export<'a> {
             place = match place {
                 ExportPosition::Delayed(after) => self.write_delayed(after).await?,
                 ExportPosition::Session(next) => self.write_session(next).await?,
-                ExportPosition::Queue { sid, after, then } => self.write_queue(sid, after, then).await?,
+                ExportPosition::Queue(queue, then) => self.write_queue(queue, then).await?,
                 ExportPosition::Retained(after) => self.write_retained(after).await?,
                 ExportPosition::End => ExportPosition::End,
             };
@@ -242,9 +247,10 @@ impl<'a> Export<'a> {
         if head.queue.is_empty() {
             return ExportPosition::Session(then);
         }
-        let sid = head.sid;
+        let last_in_flight = head.queue.iter().rfind(|waiting| waiting.packet_id.is_some()).map_or(0, |last| last.seq);
+        let queue = QueuePosition { sid: head.sid, after: 0, last_in_flight, last: head.last_seq() };
         self.session = Some(head);
-        ExportPosition::Queue { sid, after: 0, then }
+        ExportPosition::Queue(queue, then)
     }
 
     async fn read_session(&mut self, sid: Sid) -> Result<Option<SessionHead>, StoreError> {
@@ -254,37 +260,38 @@ impl<'a> Export<'a> {
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
-    async fn write_queue(&mut self, sid: Sid, after: u64, then: NextSession) -> Result<ExportPosition, StoreError> {
-        let head = match self.session.take().filter(|head| head.sid == sid) {
-            Some(read) => Some(read),
-            None => self.read_session(sid).await?,
-        };
-        let Some(head) = head else { return Ok(ExportPosition::Session(then)) }; // the session ended or moved meanwhile
+    async fn write_queue(&mut self, queue: QueuePosition, then: NextSession) -> Result<ExportPosition, StoreError> {
+        let QueuePosition { sid, after, last_in_flight, last } = queue;
+        if after < last_in_flight && self.session.as_ref().is_none_or(|head| head.sid != sid) {
+            let Some(head) = self.read_session(sid).await? else { return Ok(ExportPosition::Session(then)) }; // it ended or moved
+            self.session = Some(head);
+        }
         self.reads += 1;
         let stored = self.source.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
-        let last = stored.last().map_or(u64::MAX, |last| last.seq);
-        let mut stored = stored.into_iter().peekable();
-        for waiting in head.queue.iter().filter(|waiting| waiting.seq > after && waiting.seq <= last) {
-            while stored.next_if(|stored| stored.seq < waiting.seq).is_some() {}
-            let body = stored.next_if(|stored| stored.seq == waiting.seq);
-            let (stage, body) = match (waiting.packet_id, body) {
-                (Some(id), _) if waiting.is_released => (DeliveryStage::Released(id), None),
-                (id, Some(stored)) => (id.map_or(DeliveryStage::Queued, DeliveryStage::Sent), Some(stored)),
-                (_, None) => continue, // acknowledged meanwhile
-            };
-            let (entry, is_shared) = match body.map(|stored| with_message(stored.entry, &stored.message)) {
-                Some((entry, is_shared)) => (Some(entry), is_shared),
-                None => (None, false),
-            };
-            Frame::Entry { seq: waiting.seq, stage, is_shared, entry }.encode(&mut self.out);
+        let up_to = stored.last().map_or(last, |read| read.seq.min(last));
+        let stored = stored.into_iter().filter(|stored| stored.seq <= up_to);
+        let mut page: BTreeMap<u64, _> =
+            stored.map(|stored| (stored.seq, (DeliveryStage::Queued, Some(stored)))).collect();
+        let listed = self.session.as_ref().filter(|head| head.sid == sid).map_or(&[][..], |head| &head.queue);
+        let listed = listed[listed.partition_point(|waiting| waiting.seq <= after)..].iter();
+        for waiting in listed.take_while(|waiting| waiting.seq <= up_to) {
+            match (waiting.packet_id, page.get_mut(&waiting.seq)) {
+                (Some(id), _) if waiting.is_released => {
+                    _ = page.insert(waiting.seq, (DeliveryStage::Released(id), None))
+                }
+                (Some(id), Some((stage, _))) => *stage = DeliveryStage::Sent(id),
+                _ => {} // still queued, or acknowledged meanwhile
+            }
+        }
+        for (seq, (stage, stored)) in page {
+            let (entry, is_shared) = stored.map(|stored| with_message(stored.entry, &stored.message)).unzip();
+            Frame::Entry { seq, stage, is_shared: is_shared.unwrap_or(false), entry }.encode(&mut self.out);
             self.contents.messages += 1;
         }
-        let is_last = head.queue.last().is_none_or(|waiting| waiting.seq <= last);
-        if is_last {
-            return Ok(ExportPosition::Session(then));
-        }
-        self.session = Some(head);
-        Ok(ExportPosition::Queue { sid, after: last, then })
+        Ok(match up_to < last {
+            true => ExportPosition::Queue(QueuePosition { after: up_to, ..queue }, then),
+            false => ExportPosition::Session(then),
+        })
     }
 
     async fn write_retained(&mut self, after: Option<Box<str>>) -> Result<ExportPosition, StoreError> {
@@ -331,10 +338,9 @@ fn encode_cursor(place: &ExportPosition, contents: Contents) -> Vec<u8> {
             out.push(1);
             put_next_session(&mut out, *next);
         }
-        ExportPosition::Queue { sid, after, then } => {
+        ExportPosition::Queue(QueuePosition { sid, after, last_in_flight, last }, then) => {
             out.push(2);
-            put_varint(&mut out, sid.0);
-            put_varint(&mut out, *after);
+            [sid.0, *after, *last_in_flight, *last].into_iter().for_each(|number| put_varint(&mut out, number));
             put_next_session(&mut out, *then);
         }
         ExportPosition::Retained(after) => {
@@ -379,8 +385,10 @@ fn decode_cursor(cursor: &[u8]) -> Option<(ExportPosition, Contents)> {
         0 => ExportPosition::Delayed(decode_id(&mut reader).ok()),
         1 => ExportPosition::Session(decode_next_session(&mut reader)?),
         2 => {
-            let (sid, after) = (Sid(reader.varint().ok()?), reader.varint().ok()?);
-            ExportPosition::Queue { sid, after, then: decode_next_session(&mut reader)? }
+            let mut number = || reader.varint().ok();
+            let queue =
+                QueuePosition { sid: Sid(number()?), after: number()?, last_in_flight: number()?, last: number()? };
+            ExportPosition::Queue(queue, decode_next_session(&mut reader)?)
         }
         3 => ExportPosition::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),
         4 => ExportPosition::End,

@@ -10,7 +10,10 @@ use mqtt::MessageId;
 use super::Embedded;
 use super::engine::Engine;
 use super::replica::Outgoing;
-use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored};
+use super::unfinished::Listing;
+use crate::backend::{
+    Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored, Waiting,
+};
 use crate::error::StoreError;
 use crate::new_sessions::NewSessions;
 use crate::note::Note;
@@ -44,13 +47,17 @@ impl<E: Engine> Backend for Embedded<E> {
         self.fetch_page(sid, after, max_n, max_bytes)
     }
 
+    async fn list(&self, sid: Sid, after: u64, max_n: usize) -> Result<Vec<Waiting>, StoreError> {
+        self.list_page(sid, after, max_n)
+    }
+
     async fn scan_sessions(
         &self,
         after: Option<Sid>,
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.session_page(after, limit, with_queues)
+        self.session_page(after, limit, with_queues.then(|| Listing::for_sessions(limit)))
     }
 
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {

@@ -2,7 +2,7 @@ use super::apply::discard_session;
 use super::engine::Engine;
 use super::index::{MemIndex, Owner};
 use super::keys::{self, OWNER, SESSION, Table};
-use super::unfinished::UnfinishedDeliveries;
+use super::unfinished::{Listing, UnfinishedDeliveries};
 use super::{Embedded, admission, read};
 use crate::backend::{Claim, Claimed};
 use crate::error::StoreError;
@@ -75,8 +75,8 @@ impl<E: Engine> Embedded<E> {
     }
 
     fn load_claimed(&self, sid: Sid) -> Result<Claimed, StoreError> {
-        let UnfinishedDeliveries { queue, received } =
-            self.unfinished_deliveries(sid, sid)?.remove(&sid).unwrap_or_default();
+        let UnfinishedDeliveries { queue, received, .. } =
+            self.unfinished_deliveries(sid, sid, Listing::WHOLE)?.remove(&sid).unwrap_or_default();
         Ok(Claimed { sid, record: self.read_record(sid)?, queue, received })
     }
 

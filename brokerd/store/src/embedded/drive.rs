@@ -122,10 +122,17 @@ impl Engine for DiskEngine {
         Ok(())
     }
 
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
         match self {
-            Self::Real(disk) => disk.last_key(table),
-            Self::Simulated(tables) => Ok(tables.last_key(table as usize)),
+            Self::Real(disk) => disk.last_key(table, range),
+            Self::Simulated(_) => {
+                let mut last = None;
+                self.scan(table, range, &mut |key, _| {
+                    last = Some(key.to_vec());
+                    std::ops::ControlFlow::Continue(())
+                })?;
+                Ok(last)
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use super::replica::rows::SortedRows;
 use crate::error::StoreError;
 
 pub(crate) type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+pub(crate) const ALL_KEYS: Range<'static> = (Bound::Unbounded, Bound::Unbounded);
 /// Receives rows in the order of their keys, until it breaks.
 pub(crate) type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
@@ -28,7 +29,7 @@ pub(crate) trait Engine: std::fmt::Debug + Send + Sync + 'static {
     }
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
     fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError>;
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError>;
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError>;
     /// Frees the space of removed rows if worthwhile. Runs after every commit, so it must usually make no system call.
     fn reclaim_space(&self);
     /// Moves the rows of the table `log` to their own tables.

@@ -7,7 +7,7 @@ use std::ops::{Bound, ControlFlow};
 use mqtt::MessageId;
 use platform::hash::HashMap;
 
-use super::engine::Engine;
+use super::engine::{ALL_KEYS, Engine};
 use super::keys::{self, GARBAGE, OWNER, Table};
 use super::seen_clients::SeenClients;
 use crate::error::StoreError;
@@ -99,7 +99,7 @@ impl MemIndex {
         }
         // A power cut may have undone a claim but left rows. Do not reuse its number for another session.
         for table in [Table::Queue, Table::Flight] {
-            let last = engine.last_key(table)?.map_or(0, |key| keys::parse_row(&key).0.0);
+            let last = engine.last_key(table, ALL_KEYS)?.map_or(0, |key| keys::parse_row(&key).0.0);
             live.next_sid = live.next_sid.max(last.saturating_add(1));
         }
         Ok(live)

@@ -61,8 +61,9 @@ impl Engine for Memory {
         Ok(())
     }
 
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.rows(table).read().last_key_value().map(|(key, _)| key.to_vec()))
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        let rows = self.rows(table).read();
+        Ok((!is_empty(range)).then(|| rows.range::<[u8], _>(range).next_back()).flatten().map(|(key, _)| key.to_vec()))
     }
 
     fn reclaim_space(&self) {}

@@ -11,7 +11,7 @@ use platform::hash::HashMap;
 use super::Embedded;
 use super::engine::{Engine, Range};
 use super::keys::{self, OWNER, SESSION, Table};
-use super::unfinished::UnfinishedDeliveries;
+use super::unfinished::{Listing, UnfinishedDeliveries};
 use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
 use crate::error::StoreError;
 use crate::format::{self, DecodeError, Reader, put_bytes};
@@ -99,7 +99,7 @@ impl<E: Engine> Embedded<E> {
         &self,
         after: Option<Sid>,
         limit: usize,
-        with_queues: bool,
+        queues: Option<Listing>,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
         let from = keys::tagged_key(OWNER, after.unwrap_or_default());
         let to = keys::tagged_key(OWNER, Sid(u64::MAX));
@@ -107,17 +107,26 @@ impl<E: Engine> Embedded<E> {
         let mut items = self.decode_rows(Table::Sessions, range, limit, |key, value| {
             let (epoch, node, client_id) = decode_owner(value)?;
             let sid = keys::parse_tagged_key(key);
-            Ok(SessionHead { sid, client_id, epoch, node, record: None, queue: Vec::new(), received: Vec::new() })
+            Ok(SessionHead {
+                sid,
+                client_id,
+                epoch,
+                node,
+                record: None,
+                queue: Vec::new(),
+                tail: None,
+                received: Vec::new(),
+            })
         })?;
         let (Some(first), Some(last)) = (items.first().map(|one| one.sid), items.last().map(|one| one.sid)) else {
             return Ok(Page { items, next: None });
         };
         self.add_records(&mut items, first, last)?;
-        if with_queues {
-            let mut unfinished = self.unfinished_deliveries(first, last)?;
+        if let Some(listing) = queues {
+            let mut unfinished = self.unfinished_deliveries(first, last, listing)?;
             for item in &mut items {
-                let UnfinishedDeliveries { queue, received } = unfinished.remove(&item.sid).unwrap_or_default();
-                (item.queue, item.received) = (queue, received);
+                let UnfinishedDeliveries { queue, tail, received } = unfinished.remove(&item.sid).unwrap_or_default();
+                (item.queue, item.tail, item.received) = (queue, tail, received);
             }
         }
         let next = (items.len() >= limit).then_some(last);

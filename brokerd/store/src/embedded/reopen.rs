@@ -15,9 +15,12 @@ use super::disk::space::DiskSpace;
 use super::drive::DiskEngine;
 use super::index::MemIndex;
 use super::replica::{Outgoing, ReplicatingEngine};
+use super::unfinished::Listing;
 use super::write_back::WriteBack;
 use super::{DISK_CAPS, Embedded};
-use crate::backend::{Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored};
+use crate::backend::{
+    Backend, Caps, Claim, Claimed, Delayed, Expired, Page, QueuedId, Retained, SessionHead, Stored, Waiting,
+};
 use crate::error::StoreError;
 use crate::new_sessions::NewSessions;
 use crate::note::Note;
@@ -127,13 +130,17 @@ impl Backend for ReopeningDisk {
         self.read(|store| store.fetch_page(sid, after, max_n, max_bytes))
     }
 
+    async fn list(&self, sid: Sid, after: u64, max_n: usize) -> Result<Vec<Waiting>, StoreError> {
+        self.read(|store| store.list_page(sid, after, max_n))
+    }
+
     async fn scan_sessions(
         &self,
         after: Option<Sid>,
         limit: usize,
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
-        self.read(|store| store.session_page(after, limit, with_queues))
+        self.read(|store| store.session_page(after, limit, with_queues.then(|| Listing::for_sessions(limit))))
     }
 
     async fn scan_retained(&self, after: Option<&str>, limit: usize) -> Result<Page<Retained, Box<str>>, StoreError> {

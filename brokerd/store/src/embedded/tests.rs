@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use super::engine::ALL_KEYS;
 use super::keys::Table;
 use super::*;
 use crate::backend::Claim;
@@ -39,7 +40,7 @@ fn ended_sessions_are_collected_together() {
     assert_eq!(store.index.lock().garbage.len(), 2);
     assert!(!store.maintain_some().unwrap());
     for table in [Table::Queue, Table::Flight, Table::Sessions] {
-        assert_eq!(store.engine.last_key(table).unwrap(), None);
+        assert_eq!(store.engine.last_key(table, ALL_KEYS).unwrap(), None);
     }
 }
 
@@ -130,7 +131,7 @@ fn longest_key_can_be_quarantined() {
     assert!(store.retained_page(None, 10).unwrap().items.is_empty());
     store.maintain_some().unwrap();
     assert_eq!(store.engine.get(Table::Retained, topic.as_bytes()).unwrap(), None);
-    assert_eq!(store.engine.last_key(Table::Quarantine).unwrap().map(|key| key.len()), Some(65_535));
+    assert_eq!(store.engine.last_key(Table::Quarantine, ALL_KEYS).unwrap().map(|key| key.len()), Some(65_535));
 }
 
 /// Tables that change during a scan, which still shows the old rows.
@@ -167,8 +168,8 @@ impl Engine for RacingEngine {
         let _ = rows.iter().try_for_each(|(key, value)| visit(key, value));
         Ok(())
     }
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        self.inner.last_key(table)
+    fn last_key(&self, table: Table, range: engine::Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        self.inner.last_key(table, range)
     }
     fn reclaim_space(&self) {}
     fn has_space(&self) -> bool {

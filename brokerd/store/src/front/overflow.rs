@@ -293,16 +293,15 @@ impl Overflow {
         self.entries(sid, after).take(max_n).map(|entry| entry.stored.clone()).collect()
     }
 
+    pub(super) fn has_entries(&self, sid: Sid) -> bool {
+        self.entries(sid, 0).next().is_some()
+    }
+
     pub(super) fn complete_queue(&self, head: &mut SessionHead) {
         let written = head.queue.len();
-        head.queue.extend(self.entries(head.sid, 0).map(|UnwrittenEntry { stored, packet_id, .. }| Waiting {
-            seq: stored.seq,
-            qos: stored.entry.qos,
-            size: u32::try_from(stored.message.heap_size()).unwrap_or(u32::MAX),
-            expires_at: stored.entry.expires_at,
-            packet_id: *packet_id,
-            is_released: false,
-        }));
+        head.queue.extend(
+            self.entries(head.sid, 0).map(|one| Waiting { packet_id: one.packet_id, ..Waiting::from(&one.stored) }),
+        );
         if head.queue.len() > written {
             head.queue.sort_by_key(|waiting| waiting.seq);
             head.queue.dedup_by_key(|waiting| waiting.seq);

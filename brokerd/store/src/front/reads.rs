@@ -8,9 +8,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::unwind::catch_panic;
 use super::{Store, closed, overflow};
-use crate::backend::{Delayed, Page, Retained, SessionHead, Stored};
+use crate::backend::{Backend, Delayed, LIST_BYTES, Page, Retained, SessionHead, Stored, Waiting};
 use crate::error::StoreError;
-use crate::record::{Sid, UnixMillis};
+use crate::record::{SessionRecord, Sid, UnixMillis};
 
 /// The capacity of the thread's read queue.
 const MAX_WAITING: usize = 1024;
@@ -65,6 +65,18 @@ impl ReadExecutor {
     }
 }
 
+async fn list_tail(backend: &dyn Backend, head: &mut SessionHead) -> Result<(), StoreError> {
+    const PAGE_SIZE: usize = 16_384;
+    let Some(tail) = head.tail.take() else { return Ok(()) };
+    let mut after = tail.start().saturating_sub(1);
+    while after < *tail.end() {
+        let page = backend.list(head.sid, after, PAGE_SIZE).await?;
+        after = page.last().map_or(u64::MAX, |last| last.seq);
+        head.queue.extend(page);
+    }
+    Ok(())
+}
+
 /// Reads return committed data, without changes that are still queued.
 impl Store {
     /// See [`crate::Backend::fetch`].
@@ -81,7 +93,22 @@ impl Store {
         self.reads.run(read).await
     }
 
-    /// See [`crate::Backend::scan_sessions`].
+    /// See [`crate::Backend::list`].
+    pub async fn list(&self, sid: Sid, after: u64, max_n: usize) -> Result<Vec<Waiting>, StoreError> {
+        if self.queue.overflow.lock().has_entries(sid) {
+            return Ok(self.fetch(sid, after, max_n, LIST_BYTES).await?.iter().map(Waiting::from).collect());
+        }
+        let backend = self.backend.clone();
+        self.reads.run(async move { backend.list(sid, after, max_n).await }).await
+    }
+
+    /// Returns a session without a [`SessionHead::tail`].
+    pub async fn with_whole_queue(&self, mut head: SessionHead) -> Result<SessionHead, StoreError> {
+        let backend = self.backend.clone();
+        self.reads.run(async move { list_tail(&*backend, &mut head).await.map(|()| head) }).await
+    }
+
+    /// See [`crate::Backend::scan_sessions`]. Histories and members of groups never have a tail.
     pub async fn scan_sessions(
         &self,
         after: Option<Sid>,
@@ -93,8 +120,14 @@ impl Store {
         let read = async move {
             let _reading = queue.overflow_readers.read().await;
             let mut page = backend.scan_sessions(after, limit, with_queues).await?;
-            if with_queues {
-                page.items.iter_mut().for_each(|head| queue.overflow.lock().complete_queue(head));
+            for head in page.items.iter_mut().filter(|_| with_queues) {
+                let has_unwritten = queue.overflow.lock().has_entries(head.sid);
+                if head.tail.is_some()
+                    && (has_unwritten || head.record.as_ref().is_some_and(SessionRecord::needs_whole_queue))
+                {
+                    list_tail(&*backend, head).await?;
+                }
+                queue.overflow.lock().complete_queue(head);
             }
             Ok(page)
         };

@@ -130,7 +130,7 @@ impl Server {
             record.inspect_err(|_| self.report_corrupt("session", rows::sid(sid))).ok()
         });
         let (node, client_id) = (node.unwrap_or_default().into(), client_id.unwrap_or_default().into());
-        Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), received: Vec::new() })
+        Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), tail: None, received: Vec::new() })
     }
 
     async fn read_full_queue(

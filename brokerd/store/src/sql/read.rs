@@ -114,7 +114,7 @@ impl<S: Server> SqlBackend<S> {
             self.report_corrupt("record", row);
         }
         let (sid, epoch) = (Sid(row.int(0)), row.int(2));
-        Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), received: Vec::new() })
+        Some(SessionHead { sid, client_id, epoch, node, record, queue: Vec::new(), tail: None, received: Vec::new() })
     }
 
     /// Returns the sessions from `first` to `last` that have unfinished deliveries.

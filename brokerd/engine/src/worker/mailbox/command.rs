@@ -145,6 +145,12 @@ pub(crate) enum Task {
     ResolveUnclaimed,
     /// Loads the bodies of messages for offline members of shared groups.
     LoadMembers(Vec<SessionHandle>),
+    /// Reads the next pages of a connected client's long queue.
+    LoadPages(SessionHandle),
+    /// Counts restored queues, and removes their expired messages.
+    RecountQueues,
+    /// Counts the queue of a client beyond a sequence number.
+    CountBeyond(Arc<str>, u64, oneshot::Sender<bool>),
     /// Reads the tenants of the stored messages in the queue of a bridge.
     ReadTenants(SessionHandle),
     /// Reads the jobs of an ended session from the store, and gives them to their groups.

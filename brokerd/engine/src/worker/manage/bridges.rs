@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use mqtt::session::Delivery;
+use mqtt::session::{Delivery, MessageMeta, Stage};
 use mqtt::{Message, MessageId, PacketId};
 
 use crate::worker::journal::records;
+use crate::worker::manage::client_queue::QueueListing;
 use crate::worker::parts::intake::EchoCheck;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
@@ -13,8 +14,10 @@ use crate::worker::shard::Shard;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
-/// How many messages a lookahead visits in one turn.
-const MESSAGES_PER_TURN: usize = 16_384;
+/// The limits of one read behind the window.
+const PAGE: QueueListing = QueueListing { is_in_flight: false, after: 0, max_messages: 1024, max_bytes: 1 << 20 };
+/// A search ends after this many pages, because a bridge repeats it for as long as its target refuses the first messages.
+const SEARCHED_PAGES: usize = 256;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BridgeQueue {
@@ -51,7 +54,7 @@ impl Workers {
     pub async fn oldest_waiting(&self, session: &str) -> Option<u64> {
         let at = |delivery: &Delivery| delivery.tags.receipt().map(|receipt| receipt.at);
         let first = move |entry: &Entry, shared: &Shared| {
-            let (seq, _, body) = entry.session.waiting(0).next()?;
+            let (seq, _, body) = entry.session.waiting().next()?;
             Some(body.map(at).ok_or_else(|| (shared.store.clone(), entry.sid(), seq, shared.clock())))
         };
         match self.with_entry(session, first).await?? {
@@ -63,32 +66,45 @@ impl Workers {
         }
     }
 
-    /// Searches the queue of a connected bridge, and returns a copy of the message that wins.
-    pub async fn look_ahead(&self, session: &str, rank: Lookahead) -> Option<Delivery> {
-        let wins = |new: u32, best: Option<u32>| best.is_none_or(|best| new < best || best == u32::MAX);
-        let (mut from, mut found): (usize, Option<(u32, Delivery)>) = (0, None);
-        loop {
-            let (rank, client_id) = (rank.clone(), session.to_owned());
-            let search = move |shard: &mut Shard| {
-                let entry = shard.sessions().by_id(&client_id)?;
-                let (mut seen, mut best): (usize, Option<(u32, &Delivery)>) = (0, None);
-                for (_, id, body) in entry.session.waiting(from).take(MESSAGES_PER_TURN) {
-                    seen += 1;
-                    let ranked = body.and_then(|body| Some((rank(id, body)?, body)));
-                    best = ranked.filter(|(new, _)| wins(*new, best.map(|best| best.0))).or(best);
-                    if matches!(best, Some((0, _))) {
-                        break;
-                    }
+    /// Searches the queue of a connected bridge, and returns a copy of the message that wins. With `prefers_newest`, any
+    /// match in the last page is enough.
+    pub async fn look_ahead(&self, session: &str, rank: Lookahead, prefers_newest: bool) -> Option<Delivery> {
+        let last_position = |entry: &Entry, _: &Shared| match entry.session.is_kept() {
+            true => entry.session.last_seq(),
+            false => entry.session.depths().2 as u64,
+        };
+        let near_end = self.with_entry(session, last_position).await?.saturating_sub(PAGE.max_messages as u64);
+        if prefers_newest
+            && near_end > 0
+            && let Some(newest) = self.search(session, &rank, QueueListing { after: near_end, ..PAGE }).await
+        {
+            return Some(newest);
+        }
+        self.search(session, &rank, QueueListing { is_in_flight: true, ..PAGE }).await
+    }
+
+    async fn search(&self, session: &str, rank: &Lookahead, mut listing: QueueListing) -> Option<Delivery> {
+        let mut best: Option<(u32, Delivery)> = None;
+        for _ in 0..SEARCHED_PAGES {
+            let (page, has_more) = self.read_messages(session, listing).await.ok()?;
+            for (position, MessageMeta { stage, .. }, body) in page {
+                listing.after = position;
+                let in_flight = if let Stage::Sent(id) = stage { Some(id) } else { None };
+                let Some((new, body)) = body.and_then(|body| Some((rank(in_flight, &body)?, body))) else { continue };
+                if new == 0 {
+                    return Some(body);
                 }
-                Some((best.map(|(rank, body)| (rank, body.clone())), seen < MESSAGES_PER_TURN))
-            };
-            let (best, is_over) = self.call_paced(self.worker_of(session), search).await.ok()??;
-            found = best.filter(|(new, _)| wins(*new, found.as_ref().map(|found| found.0))).or(found);
-            from += MESSAGES_PER_TURN;
-            if is_over || matches!(found, Some((0, _))) {
-                return found.map(|(_, delivery)| delivery);
+                if best.as_ref().is_none_or(|(best, _)| new < *best || *best == u32::MAX) {
+                    best = Some((new, body));
+                }
+            }
+            match (has_more, listing.is_in_flight) {
+                (true, _) => {}
+                (false, true) => listing = PAGE,
+                (false, false) => break,
             }
         }
+        best.map(|(_, delivery)| delivery)
     }
 
     /// Queues messages for one session only. Returns true once they are as durable as that session.
@@ -130,24 +146,21 @@ impl Workers {
         after: u64,
         is_wanted: impl Fn(&Message) -> bool + Send + 'static,
     ) -> ReadAhead {
-        const MAX_VISITED: usize = 4096;
         const MAX_MESSAGES: usize = 512;
-        const MAX_BYTES: usize = 1 << 20;
-        let read = move |entry: &Entry, _: &Shared| {
-            let (mut read, mut bytes) = (ReadAhead { messages: Vec::new(), last: after }, 0);
-            for (seq, body) in entry.session.queued_after(after, MAX_VISITED) {
-                let Some(body) = body.filter(|_| read.messages.len() < MAX_MESSAGES && bytes < MAX_BYTES) else {
-                    break;
-                };
-                read.last = seq;
-                if is_wanted(&body.message) {
-                    bytes += body.message.heap_size();
-                    read.messages.push((seq, body.clone()));
-                }
+        let mut read = ReadAhead { messages: Vec::new(), last: after };
+        // Without sequence numbers, a message could not be removed afterwards.
+        if self.with_entry(session, |entry, _| entry.session.is_kept()).await != Some(true) {
+            return read;
+        }
+        let (page, _) = self.read_messages(session, QueueListing { after, ..PAGE }).await.unwrap_or_default();
+        for (seq, _, body) in page {
+            let Some(body) = body.filter(|_| read.messages.len() < MAX_MESSAGES) else { break };
+            read.last = seq;
+            if is_wanted(&body.message) {
+                read.messages.push((seq, body));
             }
-            read
-        };
-        self.with_entry(session, read).await.unwrap_or(ReadAhead { messages: Vec::new(), last: after })
+        }
+        read
     }
 
     /// Removes messages that [`read_ahead`] has returned. A queue in memory gets new numbers in a move, so the ids must fit too.

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use mqtt::session::{Listed, MessageMeta, Stage};
 use mqtt::{Message, Qos};
 
+use crate::worker::journal::records;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, purge};
+use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
 const MESSAGES_PER_STEP: usize = 4096;
@@ -24,6 +26,7 @@ pub enum QueueError {
     Store,
 }
 
+#[derive(Clone, Copy)]
 pub struct QueueListing {
     pub is_in_flight: bool,
     /// The position of the previous page's last message, or 0.
@@ -70,30 +73,46 @@ impl Workers {
     /// # Errors
     /// If the session is not here, or the store fails.
     pub async fn list_queue(&self, client_id: &str, listing: QueueListing) -> Result<QueuePage, QueueError> {
-        let QueueListing { is_in_flight, after, max_messages, max_bytes } = listing;
-        let read = move |shard: &mut Shard, slot| {
-            let entry = client_at(shard, slot)?;
-            let (in_flight, _, queued, _) = entry.session.depths();
-            let (listed, count) = match is_in_flight {
-                true => (entry.session.list_in_flight(after, max_messages + 1), in_flight),
-                false => (entry.session.list_queued(after, max_messages + 1), queued),
-            };
-            Ok((listed, count, entry.sid().zip(shard.shared().store.clone())))
+        let count = move |shard: &mut Shard, slot| {
+            let (in_flight, _, queued, _) = client_at(shard, slot)?.session.depths();
+            Ok(if listing.is_in_flight { in_flight } else { queued })
         };
-        let (mut listed, count, place) = self.with_session(client_id, read).await.ok_or(QueueError::Missing)??;
+        let count = self.with_session(client_id, count).await.ok_or(QueueError::Missing)??;
+        let (listed, has_more) = self.read_messages(client_id, listing).await?;
+        let message = |(position, MessageMeta { qos, stage, .. }, body): Listed| {
+            let (qos, retain) = body.as_ref().map_or((qos, false), |body| (body.qos, body.retain));
+            QueuedMessage { position, qos, stage, retain, message: body.map(|body| body.message) }
+        };
+        Ok(QueuePage { messages: listed.into_iter().map(message).collect(), has_more, count })
+    }
+
+    /// A page of any session with its bodies, and whether more follows.
+    pub(super) async fn read_messages(
+        &self,
+        client_id: &str,
+        listing: QueueListing,
+    ) -> Result<(Vec<Listed>, bool), QueueError> {
+        let QueueListing { is_in_flight, after, max_messages, max_bytes } = listing;
+        if !is_in_flight && !self.count_beyond(client_id, after).await {
+            return Err(QueueError::Store);
+        }
+        let read = move |entry: &Entry, shared: &Shared| {
+            let (listed, is_counted) = match is_in_flight {
+                true => (entry.session.list_in_flight(after, max_messages + 1), true),
+                false => (entry.session.list_queued(after, max_messages + 1), entry.session.is_counted()),
+            };
+            (listed, is_counted, entry.sid().zip(shared.store.clone()), shared.clock())
+        };
+        let (mut listed, is_counted, place, clock) =
+            self.with_entry(client_id, read).await.ok_or(QueueError::Missing)?;
         let length = page_length(&listed, max_messages, max_bytes);
-        let has_more = listed.len() > length;
+        let has_more = listed.len() > length || !is_counted;
         listed.truncate(length);
 
-        let mut messages = Vec::new();
-        let mut missing = Vec::new();
-        for (position, MessageMeta { seq, qos, stage, .. }, body) in listed {
-            if body.is_none() && !matches!(stage, Stage::Released(_)) {
-                missing.push((seq, messages.len()));
-            }
-            let retain = body.as_ref().is_some_and(|body| body.retain);
-            messages.push(QueuedMessage { position, qos, stage, retain, message: body.map(|body| body.message) });
-        }
+        let lacks_body =
+            |(_, (_, meta, body)): &(usize, &Listed)| body.is_none() && !matches!(meta.stage, Stage::Released(_));
+        let mut missing: Vec<_> =
+            listed.iter().enumerate().filter(lacks_body).map(|(at, (_, meta, _))| (meta.seq, at)).collect();
         if let Some((sid, store)) = place.filter(|_| !missing.is_empty()) {
             // A full store still has its older messages.
             if self.commit().await {
@@ -106,14 +125,13 @@ impl Workers {
                 let last = page.last().map_or(u64::MAX, |stored| stored.seq.max(*first));
                 for stored in page {
                     if let Ok(at) = missing.binary_search_by_key(&stored.seq, |(seq, _)| *seq) {
-                        let row = &mut messages[missing[at].1];
-                        (row.retain, row.message) = (stored.entry.retain, Some(stored.message));
+                        listed[missing[at].1].2 = Some(records::to_delivery(stored, clock));
                     }
                 }
                 missing.retain(|(seq, _)| *seq > last);
             }
         }
-        Ok(QueuePage { messages, has_more, count })
+        Ok((listed, has_more))
     }
 }
 
@@ -135,6 +153,9 @@ impl Workers {
         let (worker, client_id) = (self.mailboxes.worker_of(client_id), Arc::<str>::from(client_id));
         let (mut purged, mut left) = (Purged::default(), usize::MAX);
         while left > 0 {
+            if !self.count_beyond(&client_id, 0).await {
+                return Err(QueueError::Store);
+            }
             let client_id = client_id.clone();
             let step = move |shard: &mut Shard| {
                 let slot = shard.sessions().find(&client_id).ok_or(QueueError::Missing)?;

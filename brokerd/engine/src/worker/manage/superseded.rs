@@ -126,6 +126,10 @@ impl Workers {
             return None;
         }
         let mut page = store.fetch(sid, after, PAGE_MESSAGES, PAGE_BYTES).await.ok()?;
+        // The caller may remove these messages by their numbers.
+        if let Some(last) = page.last() {
+            self.count_beyond(client_id, last.seq.saturating_sub(1)).await.then_some(())?;
+        }
         for stored in &mut page {
             stored.entry.body = Body::Inline(stored.message.clone());
         }

@@ -16,6 +16,7 @@ pub(crate) mod indexing;
 pub(crate) mod intake;
 pub(crate) mod message_events;
 pub(crate) mod outbox;
+pub(crate) mod paging;
 pub(crate) mod presence;
 pub(crate) mod queue_shares;
 pub(crate) mod queued_wills;

@@ -49,12 +49,12 @@ impl Candidate {
 }
 
 fn estimated_memory(entry: &Entry) -> u64 {
-    let (messages, bytes) = entry.session.held();
+    let (entries, (_, bytes)) = (entry.session.waiting().count(), entry.session.held());
     // The first message stands for all: its body may be only in the store, or shared with other queues.
-    let first = entry.session.waiting(0).next().and_then(|(.., body)| body);
+    let first = entry.session.waiting().next().and_then(|(.., body)| body);
     let bodies = first.map_or(0, |body| bytes / Arc::strong_count(&body.message));
     let subscriptions = entry.session.subscriptions().count() as u64;
-    SESSION_BYTES + subscriptions * SUBSCRIPTION_BYTES + messages as u64 * QUEUE_ENTRY_BYTES + bodies as u64
+    SESSION_BYTES + subscriptions * SUBSCRIPTION_BYTES + entries as u64 * QUEUE_ENTRY_BYTES + bodies as u64
 }
 
 #[derive(Debug, Default)]

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use store::UnixMillis;
 
 /// The client id of a history is this, followed by its name.
-pub(crate) const SESSION_PREFIX: &str = "$history/";
+pub(crate) const SESSION_PREFIX: &str = store::HISTORY_PREFIX;
 /// The route of this subscription tells all nodes where the history is. No client may use `$rule`.
 pub(crate) const MARKER_PREFIX: &str = "$rule/$history/";
 /// Like the notes of a bridge, this subscription has no route.

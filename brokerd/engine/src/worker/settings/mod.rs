@@ -10,9 +10,12 @@ use std::time::Duration;
 use brokerd_config as config;
 use brokerd_config::Config;
 use mqtt::codec::Limits;
-use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, SessionLimits, WhenFull};
+use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, Session, SessionLimits, WhenFull};
 
 use crate::worker::settings::custom_queues::{CustomQueues, QueueProblems};
+
+/// The messages in one read of a queue.
+pub(crate) const PAGE_SIZE: usize = 256;
 
 /// How long duplicates are filtered after a session has arrived.
 const DEDUP_WINDOW: Duration = Duration::from_secs(30);
@@ -46,6 +49,7 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
             qos0: persistence.queue_qos0,
             slow_qos0: true,
             priorities: priorities(config),
+            page: page_size(config),
         },
         write_buffer: mqtt.write_buffer,
         max_subscriptions: mqtt.max_subscriptions,
@@ -106,6 +110,18 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
     }
 }
 
+/// Priorities need the topics of all messages. So does a cluster without a view, which repairs the order of a moved queue.
+fn page_size(config: &Config) -> usize {
+    let lacks_view = config.cluster.secret.is_some() && config.persistence.replicas == 0;
+    if lacks_view || !config.queue_priority.is_empty() {
+        0
+    } else if platform::simulation::is_active() {
+        2 // its queues are short
+    } else {
+        PAGE_SIZE
+    }
+}
+
 fn priorities(config: &Config) -> Priorities {
     let rules = config.queue_priority.iter().map(|rule| (rule.topic.as_str().into(), rule.priority));
     Priorities::new(rules, config.persistence.default_priority == config::DefaultPriority::Highest)
@@ -146,6 +162,13 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    pub(crate) fn limits_of(&self, session: &Session) -> &SessionLimits {
+        match session.tag {
+            0 => &self.session,
+            own => self.custom_queues.limits_for_tag(own),
+        }
+    }
+
     pub(crate) fn with_histories(mut self, histories: &[config::History]) -> Self {
         self.publisher_filters.extend(histories.iter().flat_map(|history| history.filters.clone()));
         self

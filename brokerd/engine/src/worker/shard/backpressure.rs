@@ -43,6 +43,7 @@ impl Shard {
             self.log().lost_messages(slot, lost);
         }
         self.update_member(slot);
+        self.read_ahead(slot);
         let Some(entry) = self.sessions.at(slot) else { return };
         if entry.queue_limits_index() != 0 {
             return self.check_custom_queue(slot);

@@ -91,6 +91,7 @@ impl Shard {
         let keep_alive = entry.session.connection().map_or(0, |connection| connection.keep_alive);
         entry.history.record_disconnect(ended_at, &conn.connected, keep_alive, cause);
         self.intake.rate_limits.forget(entry.handle(slot));
+        self.paging.end_connection(entry.handle(slot));
         self.intake.greedy_count -= usize::from(conn.is_greedy);
         let (client_id, epoch) = (entry.session.client_id().clone(), entry.will_epoch);
         let had_will = entry.session.will().is_some();

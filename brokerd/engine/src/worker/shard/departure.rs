@@ -122,12 +122,11 @@ impl Shard {
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         entry.is_departing = true;
         self.log().session_state(slot, "another node owns a session now");
-        let Some(entry) = self.sessions.at_mut(slot) else { return };
-        let session = entry.handle(slot);
+        let Some(session) = self.sessions.handle(slot) else { return };
         if !is_store_shared {
             return self.await_fetches(session);
         }
-        entry.session.unload();
+        self.unload_bodies(slot);
         self.delete_will(slot); // its new owner has it
         self.set_member_offline(slot);
         self.schedule(SHARED_DEPARTURE_TIMEOUT, Command::CheckStoredOwner(session));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mqtt::message::SharedMessage;
-use mqtt::session::{Delivery, MessageMeta, Moving, Stage};
+use mqtt::session::{Delivery, MessageMeta, Stage};
 use mqtt::{PacketId, Qos};
 use store::{SessionHead, SessionRecord, Sid};
 
@@ -12,7 +12,7 @@ use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::parts::groups::handovers::{Handover, StoredJobs, UnreadJobs};
 use crate::worker::parts::groups::reassignments::ReassignmentId;
-use crate::worker::sessions::entry::{Entry, MoveState};
+use crate::worker::sessions::entry::MoveState;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, handover, reassign};
 use store::Membership;
@@ -33,9 +33,9 @@ pub(super) fn take_jobs(shard: &mut Shard, slot: Slot) -> Option<Handover> {
         && let Some(sid) = entry.sid()
     {
         let unsent = entry.session.unsent_ids().into_iter().collect();
-        let unread = all_messages(entry).into_iter().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
-        let unread = unread.filter(|message| may_move(message, &unsent));
-        read_later(shard, sid, unread, groups.clone(), entry.is_departing);
+        let unread = entry.session.messages().filter(|(_, body)| body.is_none()).map(|(message, _)| message);
+        let unread: Vec<_> = unread.filter(|message| may_move(message, &unsent)).collect();
+        read_later(shard, sid, unread.into_iter(), groups.clone(), entry.is_departing);
     }
     let is_from_store = shard
         .sessions
@@ -58,16 +58,11 @@ pub(super) fn count_own_messages(shard: &Shard, slot: Slot) -> u64 {
     let Some(entry) = shard.sessions.at(slot) else { return 0 };
     let has_unread_jobs = has_unread_jobs(shard, slot);
     let unsent = entry.session.unsent_ids().into_iter().collect();
-    let is_own = |(message, body): &&Moving| match body {
+    let is_own = |message: &MessageMeta, body: Option<&Delivery>| match body {
         Some(body) => body.shared.is_none() || !may_move(message, &unsent),
         None => !has_unread_jobs || !may_move(message, &unsent),
     };
-    all_messages(entry).iter().filter(is_own).count() as u64
-}
-
-fn all_messages(entry: &Entry) -> Vec<Moving> {
-    let (in_flight, _, queued, _) = entry.session.depths();
-    entry.session.page(0, in_flight + queued, usize::MAX).0
+    entry.session.count_where(is_own) as u64
 }
 
 /// The client may have a QoS 2 message that was sent.
@@ -89,7 +84,7 @@ pub(crate) fn end_orphan(shard: &mut Shard, head: &SessionHead) -> bool {
     read_later(shard, head.sid, messages, record.memberships(), false);
     let has_jobs = shard.reassignments.has_open(head.sid);
     if has_jobs {
-        let next_seq = record.next_seq.max(head.queue.last().map_or(0, |last| last.seq + 1));
+        let next_seq = record.next_seq.max(head.last_seq() + 1);
         shard.keep_as_placeholder(head.sid, head.epoch, SessionRecord { next_seq, ..record.clone() });
     }
     has_jobs
@@ -159,10 +154,13 @@ pub(super) fn take_unfetched_jobs(shard: &mut Shard, slot: Slot) -> Option<Hando
     let groups = reassign::all_memberships(shard, slot);
     let mut seqs = Vec::new();
     let mut jobs = Vec::new();
-    for (message, body) in all_messages(entry).into_iter().filter(|(message, _)| message.seq > fetched) {
-        let Some((membership, body)) = body.and_then(|body| Some((group_of(&body, &groups)?, body))) else { continue };
-        seqs.push(message.seq);
-        jobs.push(handover::begin_move(shard, membership.group.clone(), body.message));
+    let late = entry.session.waiting().filter(|(seq, ..)| *seq > fetched);
+    let mut late: Vec<_> =
+        late.filter_map(|(seq, _, body)| Some((seq, group_of(body?, &groups)?, body?.message.clone()))).collect();
+    late.sort_unstable_by_key(|(seq, ..)| *seq);
+    for (seq, membership, job) in late {
+        seqs.push(seq);
+        jobs.push(handover::begin_move(shard, membership.group.clone(), job));
     }
     if jobs.is_empty() {
         return None;

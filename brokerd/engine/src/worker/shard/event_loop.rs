@@ -21,7 +21,7 @@ use crate::worker::shard::{
 
 /// Milliseconds between two sweeps.
 const SWEEP_INTERVAL: u64 = 1000;
-/// Sessions and messages per sweep, which take a few hundred microseconds.
+/// Sessions and queue entries per sweep, which take a few hundred microseconds.
 const SWEEP_BATCH: usize = 16 * 1024;
 /// Smaller tables are not worth shrinking.
 const MIN_SHRINK_SLOTS: usize = 1024;
@@ -185,11 +185,13 @@ impl Shard {
             let queued = self.sessions.at_mut(Slot(slot)).map_or(0, |entry| {
                 entry.session.rest();
                 self.needs_sweep |= !entry.session.is_at_rest();
-                if entry.session.is_history() { 0 } else { entry.session.depths().2 }
+                if entry.session.is_history() { 0 } else { entry.session.entry_count() }
             });
             if queued > 0 {
                 self.step_session(Slot(slot), |session, _, now, out| session.drop_expired(now, out));
                 self.update_member(Slot(slot));
+                self.stop_holding_bodies(Slot(slot));
+                self.recount_soon(Slot(slot));
             }
             looked += 1 + queued + superseded::retire_if_unreachable(self, Slot(slot));
             slot += 1;

@@ -18,10 +18,7 @@ use crate::worker::shared::Shared;
 const CHECK_INTERVAL: u64 = 1_000;
 
 pub(super) fn queue_limits<'s>(shared: &'s Shared, entry: &Entry) -> &'s QueueLimits {
-    match entry.queue_limits_index() {
-        0 => &shared.settings.session.queue,
-        own => &shared.settings.custom_queues.limits_for_tag(own).queue,
-    }
+    &shared.settings.limits_of(&entry.session).queue
 }
 
 /// An offline member would drop the jobs of a subscription at QoS 0.

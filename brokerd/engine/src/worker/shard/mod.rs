@@ -40,6 +40,7 @@ pub(crate) mod outbox;
 pub(super) mod own_copies;
 pub(crate) mod packets;
 pub(crate) mod pages;
+pub(crate) mod paging;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 pub(crate) mod publish;
@@ -106,6 +107,7 @@ use crate::worker::parts::message_events::MessageEvents;
 use crate::worker::parts::outbox::Outbox;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::outbox::uncommitted::UncommittedRows;
+use crate::worker::parts::paging::Paging;
 use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::queue_shares::QueueShares;
 use crate::worker::parts::refused_filters::RefusedFilters;
@@ -172,6 +174,7 @@ pub(crate) struct Shard {
     message_events: MessageEvents,
     outbox: Outbox,
     uncommitted_rows: UncommittedRows,
+    paging: Paging,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
     recovered: RecoveredState,
@@ -225,6 +228,7 @@ impl Shard {
             message_events: MessageEvents::new(),
             outbox: Outbox::new(shared.origin, worker),
             uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),
+            paging: Paging::default(),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),
             recovered: RecoveredState::default(),
@@ -460,6 +464,10 @@ impl Shard {
 
     pub(crate) const fn outbox_mut(&mut self) -> &mut Outbox {
         &mut self.outbox
+    }
+
+    pub(crate) const fn paging_mut(&mut self) -> &mut Paging {
+        &mut self.paging
     }
 
     pub(crate) const fn tracer_mut(&mut self) -> &mut Tracer {

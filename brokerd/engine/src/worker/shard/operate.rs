@@ -262,7 +262,7 @@ impl Shard {
         let Some(entry) = self.sessions.at(slot).filter(|entry| !entry.is_moving()) else { return };
         let is_queued = |(seq, id): &&(u64, _)| {
             let found = entry.session.queued_after(seq.saturating_sub(1), 1).pop();
-            found.is_some_and(|(at, body)| at == *seq && body.is_some_and(|body| body.message.id == *id))
+            found.is_some_and(|(at, body)| at == *seq && body.is_none_or(|body| body.message.id == *id))
         };
         let mut seqs: Vec<u64> = messages.iter().filter(is_queued).map(|(seq, _)| *seq).collect();
         seqs.sort_unstable();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use brokerd_base::router::{Subscriber, full_queue_filter};
-use mqtt::session::{Change, Delivery, QueueLimits, WhenFull};
+use mqtt::session::{Change, Delivery, MessageMeta, QueueLimits, Stage, WhenFull};
 use mqtt::{Qos, topic};
 use store::Sid;
 
@@ -24,10 +24,13 @@ pub(super) fn for_tenant(tenant: &str, topic: &str) -> String {
     format!("$tenant/{tenant}/{topic}")
 }
 
-/// Whether this is the queue of a bridge that may have messages of several tenants.
+/// Whether this is the queue of a bridge that may have messages of several tenants. An uncounted queue drops nothing.
 pub(super) fn is_shared_by_tenants(shard: &Shard, slot: Slot) -> bool {
     (shard.shared.tenants.has_neighbours() || shard.queue_shares.contains_key(&slot))
-        && shard.sessions.at(slot).is_some_and(|entry| entry.is_bridge() && !entry.session.is_history())
+        && shard
+            .sessions
+            .at(slot)
+            .is_some_and(|it| it.is_bridge() && !it.session.is_history() && it.session.is_counted())
 }
 
 /// Delivers a message to such a queue.
@@ -74,7 +77,8 @@ fn open_account(shard: &mut Shard, slot: Slot) {
         return;
     }
     let mut account = QueueAccount::default();
-    for (seq, size, body) in entry.session.sized_messages() {
+    let unreleased = entry.session.messages().filter(|(meta, _)| !matches!(meta.stage, Stage::Released(_)));
+    for (MessageMeta { seq, size, .. }, body) in unreleased {
         match body {
             Some(delivery) => account.add(seq, size, delivery.message.tenant()),
             None => account.add_unread(seq, size),

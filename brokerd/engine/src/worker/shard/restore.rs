@@ -3,7 +3,6 @@
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_will;
 use std::cmp::Reverse;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
@@ -23,6 +22,7 @@ use crate::worker::sessions::replays::RetainedReplays;
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::close::keep_for_claim;
 use crate::worker::shard::exclusive::{self, SessionSource};
+use crate::worker::shard::paging::PageRequest;
 use crate::worker::shard::{Shard, clean_members, event_loop, gaps, redistribute};
 use store::SessionDetails;
 
@@ -35,12 +35,7 @@ pub struct Restored {
 pub(crate) enum StoreNeed {
     Nothing,
     NewSid,
-    /// Message bodies from number `first` on.
-    Bodies {
-        session: SessionHandle,
-        sid: Sid,
-        first: u64,
-    },
+    Bodies(PageRequest),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +91,7 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
-        let has_will = record.will.is_some();
+        let (has_will, has_messages) = (record.will.is_some(), !head.queue.is_empty());
         let unsent_jobs = records::unsent_jobs(&record, &head.queue);
         let (identity, mut kept, mut details) = records::from_record(record, clock);
         // An MQTT 3 client cannot choose its expiry. A session that was stored with a shorter default gets today's.
@@ -107,6 +102,7 @@ impl Shard {
         let gap_marks = std::mem::take(&mut details.gap_marks);
         let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
+        head.tail.iter().for_each(|tail| session.append_uncounted(tail));
         if message_history::recognize(&mut session, &identity) {
             HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
         }
@@ -114,6 +110,10 @@ impl Shard {
         let (slot, version) =
             self.insert_offline(session, identity, details, Some(head.sid), (Epoch(head.epoch), stay), detached_at);
         gaps::restore(self, slot, &gap_marks);
+        if has_messages {
+            self.unload_bodies(slot); // it has none, but this joins its entries into runs
+            self.recount_soon(slot);
+        }
         // A second copy of each will could use up the working space. The record is saved when its will is published.
         let lacks_space = has_will && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room());
         let can_wait =
@@ -243,20 +243,18 @@ impl Shard {
     }
 
     /// The first message after `after` without a body, if the session is still offline.
-    pub(crate) fn next_unloaded_message(&mut self, session: SessionHandle, after: u64) -> Option<(Sid, u64)> {
+    pub(crate) fn next_unloaded_message(&mut self, session: SessionHandle, after: u64) -> Option<PageRequest> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_none())?;
         if self.takeovers.is_moving_or_claimed(entry) {
             redistribute::add_source(self, session.slot, true); // the move or the CONNECT may fail
             return None;
         }
         let entry = self.sessions.get_mut(session)?;
-        let Some(next) = entry.sid().zip(entry.session.missing_after(after)) else {
+        let request = entry.session.missing_after(after).and_then(|first| self.page_request(session, first));
+        if request.is_none() {
             self.members.set_unread_jobs(session, false);
-            return None;
-        };
-        self.begin_turn();
-        self.submit();
-        Some(next)
+        }
+        request
     }
 
     /// Stores the session from now on under `place`, or stops storing it. Send the returned jobs once it has its connection.
@@ -296,45 +294,16 @@ impl Shard {
         let Some((slot, entry)) = found.filter(|(_, entry)| !entry.is_replaced_at_connect(self.turn.now)) else {
             return if negotiated.session_expiry == 0 { StoreNeed::Nothing } else { StoreNeed::NewSid };
         };
-        let Some(sid) = entry.sid() else { return StoreNeed::Nothing };
-        let Some(first) = entry.session.missing_after(after) else { return StoreNeed::Nothing };
         let session = entry.handle(slot);
-        self.submit();
-        StoreNeed::Bodies { session, sid, first }
-    }
-
-    /// Adds message bodies from the store to a session. `names` ranges from the first requested number to the last one
-    /// queued before the read. Missing messages were damaged, never acknowledged to their publisher, or lost in a
-    /// failover. Returns the last number that needs no further read.
-    pub(crate) fn load_bodies(
-        &mut self,
-        session: SessionHandle,
-        names: RangeInclusive<u64>,
-        page: Vec<store::Stored>,
-    ) -> u64 {
-        let clock = self.shared.clock();
-        let Some(entry) = self.sessions.get_mut(session) else {
-            return *names.end();
-        };
-        let (first, last) = names.into_inner();
-        // An empty page means that all messages up to the end of the range are missing.
-        let up_to = page.last().map_or(last, |read| read.seq.min(last)).max(first);
-        for stored in page {
-            entry.session.load(stored.seq, records::to_delivery(stored, clock));
+        // Without an expiry interval, the session leaves the store now. Jobs must be loaded to move to other members.
+        let is_paged = negotiated.session_expiry > 0
+            && entry.session.is_deep(self.shared.settings.limits_of(&entry.session))
+            && !self.members.has_unread_jobs(session);
+        if is_paged || entry.sid().is_none() {
+            return StoreNeed::Nothing;
         }
-        // Ignore messages before `first`. They had bodies at the time of the request, but may have been unloaded since
-        // by a short connection.
-        let lost = entry.session.forget_missing(&(first..=up_to), &mut self.out);
-        if lost > 0 {
-            self.record_changes(session.slot);
-            self.counters.add(Counter::StoreLost, lost as u64);
-            tracing::warn!(
-                client = &*self.sessions.client_id(session.slot),
-                lost,
-                "queued messages were not found in the store"
-            );
-        }
-        up_to
+        let request = entry.session.missing_after(after).and_then(|first| self.page_request(session, first));
+        request.map_or(StoreNeed::Nothing, StoreNeed::Bodies)
     }
 
     pub(super) fn age_restored_sessions(&mut self, millis: u64, restored_sessions: &[RestoredSession]) {

@@ -212,6 +212,18 @@ impl Shard {
         self.counters.add(Counter::DeliveryDroppedForbidden, findings.messages);
     }
 
+    /// Earlier reviews have seen only the messages that were in memory. In doubt, the client waits for a whole review.
+    pub(super) fn review_loaded_page(&mut self, slot: Slot) {
+        if self.sessions.at(slot).is_some_and(|entry| entry.conn.is_some() && self.authorizer.must_review(entry)) {
+            let mut findings = ReviewOutcome::default();
+            self.drop_denied_messages(slot, &[], &mut findings);
+            if !findings.is_conclusive() {
+                self.set_on_hold(slot, true);
+                self.begin_review(slot);
+            }
+        }
+    }
+
     /// Removes the queued messages of the subscriptions that a denied SUBSCRIBE has ended.
     pub(super) fn clean_up_revoked(&mut self, slot: Slot, denied: &[Granted]) {
         let left = self.take_undelivered(slot, memberships(denied), true);
@@ -239,7 +251,7 @@ impl Shard {
             }
             let Some(entry) = self.sessions.at(slot) else { continue };
             let subscriptions = entry.session.subscribed() + entry.session.suspended_subscriptions().count();
-            looked_at += 1 + subscriptions + entry.session.depths().2;
+            looked_at += 1 + subscriptions + entry.session.entry_count();
             reviewed.add(self.review_session(slot));
         }
         (next, reviewed)

@@ -109,13 +109,14 @@ impl Shard {
             node: (&*self.shared.node).into(),
             record,
             queue,
+            tail: None,
             received,
         };
         let (slot, version) = self.restore_session(head, MoveState::Settled)?;
         exclusive::add_session(self, slot, SessionSource::OtherNode);
         let entry = self.sessions.at_mut(slot)?;
         if is_connecting {
-            let _ = entry.session.missing(); // from now on, new messages keep their bodies in memory
+            let _ = entry.session.missing_after(0); // from now on, new messages keep their bodies in memory
         }
         let (after, session) = (entry.session.kept().last_seq, entry.handle(slot));
         self.begin_arrival(slot, after, is_connecting);

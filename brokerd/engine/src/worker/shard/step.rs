@@ -285,11 +285,4 @@ impl Shard {
         self.turn.receipts[usize::from(self.worker)].extend(ticket);
         self.flush_soon();
     }
-
-    /// Drops the message bodies of an offline session that the store has.
-    pub(crate) fn unload_bodies(&mut self, slot: Slot) {
-        if let Some(entry) = self.sessions.at_mut(slot).filter(|entry| entry.sid().is_some()) {
-            entry.session.unload();
-        }
-    }
 }

@@ -36,7 +36,8 @@ use crate::worker::shard::{Shard, clean_wills, sources, will_rows};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{
-    catch_up, evacuate, queue_tenants, relay, resume, serve, shared_store, stored_jobs, unclaimed, unstored_jobs,
+    catch_up, evacuate, paging, queue_tenants, relay, resume, serve, shared_store, stored_jobs, unclaimed,
+    unstored_jobs,
 };
 use crate::worker::workers::Workers;
 
@@ -350,6 +351,11 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::WriteJobCopies => spawn_local(unstored_jobs::write_copies(shard)),
         Task::ReadLog(node) => spawn_local(catch_up::read_log_of(shard, node)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
+        Task::LoadPages(session) => spawn_local(paging::load_pages(shard, session)),
+        Task::RecountQueues => spawn_local(paging::recount_queues(shard)),
+        Task::CountBeyond(client_id, after, done) => {
+            spawn_with_reply(paging::count_beyond(shard, client_id, after), done)
+        }
         Task::ReadTenants(session) => spawn_local(queue_tenants::read(shard, session)),
         Task::SettleDeparture(session) => spawn_local(shared_store::settle_departure(shard, session)),
         Task::Adopt(head, done) => spawn_with_reply(shared_store::adopt_session(shard, *head), done),

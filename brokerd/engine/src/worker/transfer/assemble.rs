@@ -37,6 +37,8 @@ struct PartialSession {
     fetched: FetchedSession,
     record: SessionRecord,
     incoming: Option<Coming>,
+    /// The bodies up to this number are only in the store.
+    unloaded: u64,
 }
 
 impl<'a> SessionBuilder<'a> {
@@ -77,7 +79,8 @@ impl<'a> SessionBuilder<'a> {
                 page.unfetched.filter(|earlier| *earlier.node != *self.shard.borrow().shared().node);
             self.session = Some(begun);
         }
-        let PartialSession { fetched, record, .. } = self.session.as_mut().ok_or("its beginning is missing")?;
+        let PartialSession { fetched, record, unloaded, .. } =
+            self.session.as_mut().ok_or("its beginning is missing")?;
         for message in page.messages {
             self.chunk.extend_from_slice(&message.entry);
             if message.missing > 0 {
@@ -90,6 +93,8 @@ impl<'a> SessionBuilder<'a> {
         fetched.last_seq = fetched.last_seq.max(page.up_to);
         if fetched.sid.is_some() && fetched.session.is_history() {
             fetched.session.history().unload_older();
+        } else if fetched.sid.is_some() {
+            *unloaded = fetched.session.unload_older(*unloaded, &self.shard.borrow().shared().settings.session);
         }
         let is_complete = page.is_last && !self.shard.borrow().service().is_replicated();
         if let (true, Some(sid)) = (is_complete, fetched.sid) {
@@ -175,7 +180,7 @@ impl<'a> SessionBuilder<'a> {
             unfetched: None,
             is_in_batch: false,
         };
-        Ok(PartialSession { fetched, record, incoming })
+        Ok(PartialSession { fetched, record, incoming, unloaded: 0 })
     }
 
     pub(crate) fn abort(self) {

@@ -8,6 +8,7 @@ pub(crate) mod claiming;
 pub(crate) mod evacuate;
 pub(crate) mod fetch;
 pub(crate) mod late;
+pub(crate) mod paging;
 pub(crate) mod queue;
 pub(crate) mod queue_tenants;
 pub(crate) mod relay;

@@ -3,12 +3,14 @@
 
 use std::time::Duration;
 
+use mqtt::session::PAGE_BYTES;
 use store::{Store, StoreError};
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::settings::PAGE_SIZE;
 use crate::worker::shard::queue_shares::stored_account;
-use crate::worker::transfer::resume::{PAGE_BYTES, PAGE_SIZE, await_submitted};
+use crate::worker::transfer::resume::await_submitted;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 

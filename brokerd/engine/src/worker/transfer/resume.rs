@@ -11,11 +11,10 @@ use tokio::time::timeout;
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::sessions::table::SessionHandle;
+use crate::worker::shard::paging::PageRequest;
 use crate::worker::shard::redistribute;
 use crate::worker::shard::restore::StoreNeed;
-
-pub(super) const PAGE_SIZE: usize = 256;
-pub(super) const PAGE_BYTES: usize = 1 << 20;
+use crate::worker::transfer::paging;
 
 /// Prepares the store for a CONNECT. Returns the number for a new stored session, if one is needed. The caller must use
 /// the result before its next await.
@@ -38,24 +37,14 @@ pub(crate) async fn await_submitted(shard: &ShardHandle) {
     let _ = submitted.await; // cannot fail while this task runs
 }
 
-/// Reads committed messages. Recent ones may still wait for other workers and not be in the store's queue yet, so these
-/// are awaited first. Returns the number of the last message of the page.
-pub(super) async fn load_page(
-    shard: &ShardHandle,
-    store: &Store,
-    session: SessionHandle,
-    sid: Sid,
-    first: u64,
-) -> Result<u64, StoreError> {
-    let last = shard.borrow_mut().sessions().get(session).map_or(0, |entry| entry.session.kept().last_seq);
-    await_submitted(shard).await;
-    store.flush().await?;
-    let page = store.fetch(sid, first.saturating_sub(1), PAGE_SIZE, PAGE_BYTES).await?;
-    Ok(shard.borrow_mut().load_bodies(session, first..=last, page))
+/// Returns the last number that needs no further read.
+async fn load_page(shard: &ShardHandle, store: &Store, request: PageRequest) -> Result<u64, StoreError> {
+    let page = paging::fetch(shard, store, request).await?;
+    Ok(shard.borrow_mut().load_page(request, page))
 }
 
-/// Loads the messages of a session that is about to get a connection. Returns whether the client needs a new session in
-/// the store instead.
+/// Loads the messages of a session that is about to get a connection, unless its queue is deep. Returns whether the client
+/// needs a new session in the store instead.
 ///
 /// # Errors
 /// The store does not respond.
@@ -67,9 +56,7 @@ pub(crate) async fn load_all(shard: &ShardHandle, store: &Store, negotiated: &Ne
             StoreNeed::Nothing if after > 0 => after = 0, // a short connection may have unloaded earlier messages
             StoreNeed::Nothing => return Ok(false),
             StoreNeed::NewSid => return Ok(true),
-            StoreNeed::Bodies { session, sid, first } => {
-                after = with_timeout(shard, load_page(shard, store, session, sid, first)).await??;
-            }
+            StoreNeed::Bodies(request) => after = with_timeout(shard, load_page(shard, store, request)).await??,
         }
     }
 }
@@ -81,8 +68,8 @@ pub(crate) async fn load_group_member_queues(shard: ShardHandle, members: Vec<Se
     for session in members {
         let mut after = 0;
         loop {
-            let Some((sid, first)) = shard.borrow_mut().next_unloaded_message(session, after) else { break };
-            let loaded = load_page(&shard, &store, session, sid, first).await;
+            let Some(request) = shard.borrow_mut().next_unloaded_message(session, after) else { break };
+            let loaded = load_page(&shard, &store, request).await;
             let mut shard = shard.borrow_mut();
             if shard.sessions().get(session).is_none_or(|entry| entry.conn.is_some()) {
                 break;

@@ -12,10 +12,15 @@ use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
 use crate::worker::shard::pages::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
-use crate::worker::transfer::resume;
+use crate::worker::transfer::{paging, resume};
 use crate::worker::workers::Workers;
 
 pub(crate) async fn serve_page(shard: ShardHandle, fetch: Fetch) -> Fetched {
+    if fetch.after != Fetch::NO_MESSAGE
+        && !paging::count_beyond(shard.clone(), fetch.client_id.clone(), fetch.after).await
+    {
+        return Fetched::Busy;
+    }
     let draft = shard.borrow_mut().draft_page(&fetch);
     match draft {
         Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,

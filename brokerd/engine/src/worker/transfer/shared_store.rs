@@ -145,7 +145,8 @@ async fn claim_in_store(
                     let Claimed { sid, record, queue, received } = claimed;
                     let client_id = (*negotiated.client_id).into();
                     let node = (*shard.borrow().shared().node).into();
-                    let head = SessionHead { sid, client_id, epoch: grant.epoch.0, node, record, queue, received };
+                    let head =
+                        SessionHead { sid, client_id, epoch: grant.epoch.0, node, record, queue, tail: None, received };
                     ended_members::end_orphan(&mut shard.borrow_mut(), &head);
                 }
                 is_clean = true;

@@ -4,14 +4,16 @@ use std::time::Duration;
 
 use brokerd_base::metrics::Counter;
 use mqtt::message::SharedMessage;
+use mqtt::session::PAGE_BYTES;
 use store::{Store, StoreError};
 use tokio::time::sleep;
 
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::parts::groups::handovers::UnreadJobs;
+use crate::worker::settings::PAGE_SIZE;
 use crate::worker::shard::ended_members;
-use crate::worker::transfer::resume::{PAGE_BYTES, PAGE_SIZE, await_submitted};
+use crate::worker::transfer::resume::await_submitted;
 use store::Membership;
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -40,14 +40,14 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 #[derive(Default)]
-struct Store {
-    messages: BTreeMap<u64, (Delivery, Stage)>,
+pub(super) struct Store {
+    pub(super) messages: BTreeMap<u64, (Delivery, Stage)>,
     received: BTreeSet<crate::PacketId>,
     snapshot: Option<SessionSnapshot>,
 }
 
 impl Store {
-    fn apply(&mut self, changes: Vec<Change>) {
+    pub(super) fn apply(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
                 Change::Queued { seq, delivery, id } => {
@@ -67,20 +67,19 @@ impl Store {
         }
     }
 
+    /// Up to `most` messages from `first` on.
+    pub(super) fn page(&self, first: u64, most: usize) -> Vec<Moving> {
+        let message = |(seq, (delivery, stage)): (&u64, &(Delivery, Stage))| {
+            let (size, expires_at) = (delivery.message.heap_size(), delivery.message.expires_at);
+            (MessageMeta { seq: *seq, qos: delivery.qos, size, expires_at, stage: *stage }, Some(delivery.clone()))
+        };
+        self.messages.range(first..).take(most).map(message).collect()
+    }
+
     fn session(&self, now: Time) -> Session {
-        let messages = self.messages.iter().map(|(seq, (delivery, stage))| MessageMeta {
-            seq: *seq,
-            qos: delivery.qos,
-            size: delivery.message.heap_size(),
-            expires_at: None,
-            stage: *stage,
-        });
+        let messages = self.page(0, usize::MAX).into_iter().map(|(meta, _)| meta);
         let kept = self.snapshot.clone().expect("it was saved when it began");
-        let mut session = Session::restore(Arc::from("client"), kept, self.received.iter().copied(), messages, now);
-        while let Some(seq) = session.missing() {
-            session.load(seq, self.messages[&seq].0.clone());
-        }
-        session
+        Session::restore(Arc::from("client"), kept, self.received.iter().copied(), messages, now)
     }
 }
 
@@ -150,10 +149,8 @@ impl World {
     fn reconnect(&mut self) {
         self.client.inbox.clear();
         let _ = self.pair.drop_connection();
-        self.pair.session.unload();
-        while let Some(seq) = self.pair.session.missing() {
-            self.pair.session.load(seq, self.store.messages[&seq].0.clone());
-        }
+        self.pair.session.unload(&self.pair.limits);
+        assert_eq!(self.pair.session.load(&(0..=u64::MAX), &self.store.page(0, usize::MAX), &mut self.pair.out), 0);
         self.pair.attach(Connect::persistent(Version::V5));
         if !self.commit() {
             return; // the process died during this step and restarted
@@ -202,7 +199,7 @@ impl World {
             Step::Reconnect => self.reconnect(),
             Step::Leave => {
                 let _ = self.pair.drop_connection();
-                self.pair.session.unload();
+                self.pair.session.unload(&self.pair.limits);
                 self.client.inbox.clear();
             }
             Step::CrashBeforeCommit => self.crashes_before_commit = true,

@@ -13,6 +13,7 @@ mod model;
 mod negotiating;
 mod outbound;
 mod packets;
+mod paging;
 mod priorities;
 mod queueing;
 mod reason_strings;
@@ -55,6 +56,7 @@ fn limits() -> SessionLimits {
         qos0: false,
         slow_qos0: true,
         priorities: Priorities::default(),
+        page: 0,
     };
     SessionLimits {
         queue,

@@ -217,10 +217,14 @@ impl Engine for Disk {
         Ok(())
     }
 
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
         let instance = self.shared.instance()?;
+        if is_empty(range) {
+            return Ok(None);
+        }
         let table = instance.table(table);
-        let last = table.last_key_value().map(|row| row.key()).transpose();
+        let last =
+            table.range::<&[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range).next_back().map(|row| row.key()).transpose();
         Ok(last.map_err(|error| damage::read_error(table, &error))?.map(|key| key.to_vec()))
     }
 

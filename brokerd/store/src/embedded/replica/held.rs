@@ -17,6 +17,7 @@ use crate::embedded::drive::DiskEngine;
 use crate::embedded::engine::Engine;
 use crate::embedded::index::MemIndex;
 use crate::embedded::keys::{self, COMMITS, COMPLETE, MOVED_COMMITS, MOVED_MESSAGES, Table};
+use crate::embedded::unfinished::Listing;
 use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
 use crate::error::StoreError;
 use crate::format;
@@ -255,7 +256,7 @@ impl<E: Engine> ReplicaStore for Replica<E> {
     }
 
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let mut page = self.store.session_page(after, limit, true)?;
+        let mut page = self.store.session_page(after, limit, Some(Listing::WHOLE))?;
         let moved = self.last_moved_entry();
         for SessionHead { sid, queue, .. } in page.items.iter_mut().take_while(|head| head.sid <= moved.0) {
             queue.retain(|waiting| (*sid, waiting.seq) > moved);

@@ -110,8 +110,8 @@ impl<E: Engine> Engine for ReplicatingEngine<E> {
         self.engine.scan(table, range, visit)
     }
 
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        self.engine.last_key(table)
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        self.engine.last_key(table, range)
     }
 
     fn reclaim_space(&self) {

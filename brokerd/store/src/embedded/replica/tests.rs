@@ -247,7 +247,7 @@ fn many_ingestions_do_not_halt_the_disk() {
     // Each insertion adds two runs: its own, and one with the removals of the sessions that it replaces.
     for _ in 0..20 {
         let sids = store.insert_new(&large_sessions(0..22)).unwrap();
-        assert!(store.session_page(None, 100, false).unwrap().items.iter().map(|head| head.sid).eq(sids));
+        assert!(store.session_page(None, 100, None).unwrap().items.iter().map(|head| head.sid).eq(sids));
     }
 }
 

@@ -281,10 +281,9 @@ impl<E: Engine> Engine for WriteBack<E> {
         }
     }
 
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        let all = (Bound::Unbounded, Bound::Unbounded);
-        let cached = self.cache.read().range(table, all).next_back().map(|(key, _)| key.to_vec());
-        Ok(cached.max(self.tables.last_key(table)?))
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        let cached = self.cache.read().range(table, range).next_back().map(|(key, _)| key.to_vec());
+        Ok(cached.max(self.tables.last_key(table, range)?))
     }
 
     fn reclaim_space(&self) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
+use crate::embedded::engine::ALL_KEYS;
 use crate::embedded::keys::{self, TABLES};
 use crate::embedded::memory::Memory;
 use crate::embedded::replica::tests::SplitMix;
@@ -45,8 +46,8 @@ impl Engine for Arc<Shared> {
     fn scan(&self, table: Table, range: Range<'_>, visit: RowVisitor<'_>) -> Result<(), StoreError> {
         self.rows.scan(table, range, visit)
     }
-    fn last_key(&self, table: Table) -> Result<Option<Vec<u8>>, StoreError> {
-        self.rows.last_key(table)
+    fn last_key(&self, table: Table, range: Range<'_>) -> Result<Option<Vec<u8>>, StoreError> {
+        self.rows.last_key(table, range)
     }
     fn reclaim_space(&self) {}
     fn has_space(&self) -> bool {
@@ -128,7 +129,7 @@ fn random_changes(random: &mut SplitMix, step: u64) -> Vec<Change> {
 fn assert_same_tables(engine: &impl Engine, model: &Memory, seed: u64) {
     for (table, _) in TABLES.into_iter().filter(|(table, _)| *table != Table::Log) {
         assert!(rows(engine, table, ALL, usize::MAX) == rows(model, table, ALL, usize::MAX), "seed {seed}, {table:?}");
-        assert_eq!(engine.last_key(table), model.last_key(table), "seed {seed}");
+        assert_eq!(engine.last_key(table, ALL_KEYS), model.last_key(table, ALL_KEYS), "seed {seed}");
     }
 }
 

@@ -6,7 +6,7 @@ use counters::Counter;
 use platform::hash::HashMap;
 
 use super::key::{Position, Series};
-use crate::embedded::engine::Engine;
+use crate::embedded::engine::{ALL_KEYS, Engine};
 use crate::embedded::keys::{self, Table};
 
 /// Beyond this, all series are forgotten, and looked up again when they are needed. Each takes 25 bytes.
@@ -22,7 +22,7 @@ pub(super) struct Written {
 
 impl Written {
     pub(super) fn new(tables: &impl Engine) -> Self {
-        let next_session = |table| match tables.last_key(table) {
+        let next_session = |table| match tables.last_key(table, ALL_KEYS) {
             Ok(last) => last.map_or(0, |key| keys::parse_row(&key).0.0.saturating_add(1)),
             Err(_) => u64::MAX,
         };

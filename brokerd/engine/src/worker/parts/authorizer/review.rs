@@ -166,7 +166,7 @@ impl Authorizer {
         now: Time,
         findings: &mut ReviewOutcome,
     ) -> HashSet<Box<str>> {
-        let queued = entry.session.waiting(0).filter(|(_, id, _)| id.is_none());
+        let queued = entry.session.waiting().filter(|(_, id, _)| id.is_none());
         let topics: HashSet<&str> = queued.filter_map(|(.., body)| Some(body?.message.topic())).collect();
         if topics.is_empty() {
             return HashSet::default();

@@ -269,9 +269,8 @@ impl Arrival {
     /// Records the messages that a session has brought from a shared store. Once its client has acknowledged them, the
     /// store no longer shows them, but their sender may still hold them for another node.
     pub(crate) fn record_loaded(&mut self, session: &Session) {
-        let bodies = session.sized_messages().filter_map(|(_, _, body)| body);
         // A job may leave the session and return.
-        for delivery in bodies.filter(|delivery| delivery.shared.is_none()) {
+        for delivery in session.undelivered().filter(|delivery| delivery.shared.is_none()) {
             self.seen.insert(delivery.copy_id()); // a full filter is counted with the next delivery
         }
     }

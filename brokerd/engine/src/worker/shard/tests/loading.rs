@@ -36,7 +36,7 @@ fn brief_connection_keeps_queued_messages() {
     let missing = || {
         node.call(worker, |shard| {
             let slot = shard.sessions.find("panel").unwrap();
-            shard.sessions.at_mut(slot).unwrap().session.missing()
+            shard.sessions.at_mut(slot).unwrap().session.missing_after(0)
         })
     };
     node.wait_until("the first page is here", || missing() > Some(1));

@@ -47,7 +47,7 @@ fn size_in_batch(entry: &Entry) -> Option<usize> {
             return None;
         }
     }
-    (size < MovingPage::BYTES * 3 / 4).then_some(size)
+    (size < MovingPage::BYTES * 3 / 4 && session.is_counted()).then_some(size)
 }
 
 fn list_movable(shard: &Shard, mut place: u32, limit: usize) -> MovableSessions {
