@@ -74,7 +74,8 @@ impl Session {
             None if is_released => (Qos::ExactlyOnce, 0, None),
             None => return None,
         };
-        Some(Waiting { seq, qos, size, expires_at, packet_id, is_released })
+        let shared = self.queue.get(&seq).and_then(|stored| Waiting::from(stored).shared);
+        Some(Waiting { seq, qos, size, expires_at, packet_id, is_released, shared })
     }
 }
 

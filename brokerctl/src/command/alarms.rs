@@ -38,6 +38,7 @@ enum Action {
     /// - `clock`: the clock of a node is wrong
     /// - `protocol`: two nodes have no version of the peer protocol in common
     /// - `store_down`, `store_full`: the session store has failed or is full
+    /// - `disk_low`: less than twice `persistence.disk.reserve` is free
     /// - `no_quorum`: a node without a majority refuses persistent sessions, and QoS 1 and 2
     /// - `no_vote`: a node cannot save its vote, so it does not count for a majority
     /// - `store_offline`: the sessions of a node and their replica are both unavailable
@@ -61,6 +62,7 @@ enum Action {
     ///   messages do not move
     /// - `bridge_full`: the queue of a bridge is at least half full, or has dropped
     ///   messages
+    /// - `queues_large`: queues use more than half of their space
     /// - `queue_full`: a queue is full, and publishers are refused
     /// - `restart_pending`: a reload has found changed keys that need a restart
     /// - `reload_failed`: a changed secret has an error or, with `node.reload_on_change`,

@@ -70,6 +70,12 @@ impl Overload {
         }
     }
 
+    /// In bytes; 0 is no limit.
+    #[must_use]
+    pub const fn limit(&self) -> u64 {
+        self.limit
+    }
+
     /// Updates the memory in use, in bytes.
     pub fn told(&self, held: u64) {
         let decay = |bytes: &AtomicU64| {

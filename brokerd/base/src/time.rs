@@ -48,6 +48,8 @@ pub(crate) fn millis(time: Duration) -> u64 {
 pub struct NodeClock {
     started: Instant,
     calendar: Calendar,
+    /// The calendar when the previous process last saved it.
+    pub last_run: Option<UnixMillis>,
 }
 
 /// The clock of stored times, which are in milliseconds since 1970.
@@ -70,7 +72,7 @@ impl NodeClock {
     /// For a node that stores nothing, or whose data other nodes read.
     #[must_use]
     pub fn start() -> Self {
-        Self { started: Instant::now(), calendar: Calendar::Wall }
+        Self { started: Instant::now(), calendar: Calendar::Wall, last_run: None }
     }
 
     /// For a node that stores everything for itself. `before` has the calendar and the wall clock when the previous

@@ -26,6 +26,7 @@ const MAX_ADDRESSES: usize = 16;
 /// Each bridge has two connections and its own buffers.
 const MAX_BRIDGES: usize = 64;
 pub const DEFAULT_BRIDGE_QUEUE: usize = 256 << 20;
+pub const MIN_DEAD_LETTERS: usize = 64 << 20;
 const MAX_TOPICS: usize = 256;
 const TEMPLATE_HINT: &str = "a text with placeholders such as ${payload.celsius}";
 const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "GET", "DELETE"];
@@ -53,12 +54,12 @@ pub struct Bridge {
     pub tls_ca: PathBuf,
     /// The bridge's own certificate and key.
     pub tls_own: Option<(PathBuf, PathBuf)>,
-    /// The byte limit of the queue for the remote broker.
-    pub queue_bytes: usize,
+    /// The byte limit of the queue for the remote broker, apart from its share of the node's space.
+    pub queue_bytes: Option<usize>,
     /// Whether a full queue refuses messages, instead of dropping the oldest.
     pub refuses: bool,
     /// The byte limit of the dead-letter queue.
-    pub rejected_bytes: usize,
+    pub rejected_bytes: Option<usize>,
     /// All addresses, in the order in which they are tried. The fields above are those of the first.
     pub addresses: Vec<Address>,
     /// The host and port of an HTTP proxy.
@@ -131,7 +132,18 @@ impl Bridge {
         let defaults = read_bridge(&mut Reader::new(<_>::default(), Vec::new()), EVENT_BRIDGE.to_owned());
         let line = BridgeTopic::parse(&format!("{}#", if has_presence { "$presence/" } else { HIDDEN_EVENTS }));
         let addresses = vec![Address { target: Target::Rules, ..Address::default() }];
-        Self { target: Target::Rules, addresses, topics: line.into_iter().collect(), ..defaults }
+        // Nobody can refuse an event.
+        let (queue_bytes, refuses) = (Some(DEFAULT_BRIDGE_QUEUE), false);
+        Self { target: Target::Rules, addresses, topics: line.into_iter().collect(), queue_bytes, refuses, ..defaults }
+    }
+
+    /// The byte limit of the dead-letter queue, which is in memory. Beyond it, a bridge that refuses leaves rejected messages
+    /// in its main queue, where they hold up the others. So it gets a part of `max_memory`, in which 0 is no limit.
+    #[must_use]
+    pub fn dead_letter_bytes(&self, max_memory: u64) -> usize {
+        let part = if max_memory == 0 { usize::MAX } else { (max_memory / 16) as usize };
+        let default = if self.refuses { part.clamp(MIN_DEAD_LETTERS, DEFAULT_BRIDGE_QUEUE) } else { MIN_DEAD_LETTERS };
+        self.rejected_bytes.unwrap_or(default)
     }
 
     /// The mapping for rule outputs, if any, followed by the mappings of the `topic` key.
@@ -224,11 +236,11 @@ fn read_bridge(r: &mut Reader, name: String) -> Bridge {
         password_file: r.path(&password_file),
         tls_ca: r.path(&key("tls_ca")).unwrap_or_else(|| SYSTEM_CA.into()),
         tls_own: client_certificate(r, &section),
-        queue_bytes: r.size(&key("queue_bytes"), DEFAULT_BRIDGE_QUEUE, client_queues::SIZE_RANGE),
+        queue_bytes: r.optional_size(&key("queue_bytes"), client_queues::SIZE_RANGE),
         refuses: r
             .text(&key("when_full"), client_queues::WHEN_FULL_HINT, client_queues::parse_when_full)
-            .unwrap_or(false),
-        rejected_bytes: r.size(&key("rejected_bytes"), 64 << 20, 64 << 10..=128 << 20),
+            .unwrap_or(true),
+        rejected_bytes: r.optional_size(&key("rejected_bytes"), 64 << 10..=128 << 20),
         addresses,
         proxy: r.text(&key("proxy"), "http://HOST:PORT", parse_proxy),
         timeout: r.duration(&key("timeout"), seconds(30), seconds(1)..=seconds(3600)),

@@ -61,6 +61,8 @@ const LIVE_KEYS: &[&str] = &[
     "persistence.write_delay",
     "persistence.queue_depth",
     "persistence.queue_bytes",
+    "persistence.queue_quota",
+    "persistence.abandoned_after",
     "persistence.queue_wait",
     "persistence.queue_qos0",
     "persistence.when_full",

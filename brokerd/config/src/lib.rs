@@ -56,7 +56,9 @@ pub use authenticators::Authenticator;
 pub use authz::{Authorizer, Authz, NoMatch};
 pub use backends::{AuthBackend, AuthBody, AuthService, AuthTarget, BackendKind, Role as BackendRole};
 pub use bridge_address::{Address as BridgeAddress, Sasl, Target};
-pub use bridges::{Bridge, DEFAULT_BRIDGE_QUEUE, HIDDEN_EVENTS, header as bridge_header, read_headers};
+pub use bridges::{
+    Bridge, DEFAULT_BRIDGE_QUEUE, HIDDEN_EVENTS, MIN_DEAD_LETTERS, header as bridge_header, read_headers,
+};
 pub use client_attributes::{
     AttributeSource, ClientAttribute, MAX_CLIENT_ATTRIBUTES, attribute_name, is_attribute_name,
 };

@@ -204,10 +204,14 @@ impl Reader {
     }
 
     pub(super) fn size<T: Number>(&mut self, key: &str, default: T, range: RangeInclusive<T>) -> T {
+        self.optional_size(key, range).unwrap_or(default)
+    }
+
+    pub(super) fn optional_size<T: Number>(&mut self, key: &str, range: RangeInclusive<T>) -> Option<T> {
         let shown = |bytes: &T| notation::format_size((*bytes).try_into().unwrap_or(u64::MAX));
         let (least, most) = (shown(range.start()), shown(range.end()));
         let allowed = format!("a number of bytes or a size such as 64KiB or 1MB, from {least} to {most}");
-        self.number(key, &allowed, &range, notation::parse_size).unwrap_or(default)
+        self.number(key, &allowed, &range, notation::parse_size)
     }
 
     /// Reads a duration that MQTT counts in whole seconds.

@@ -112,7 +112,7 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
         }
         default
     });
-    let max_memory = r.size("node.max_memory", 0, 0..=TIB as u64);
+    let max_memory = r.optional_size("node.max_memory", 0..=TIB as u64);
     Node {
         has_default_name: !r.is_set("node.name"),
         has_default_data_dir: !r.is_set("node.data_dir"),
@@ -120,7 +120,7 @@ fn read_node(r: &mut Reader, sources: &Sources) -> Node {
         data_dir: data_dir.unwrap_or_default(),
         workers: r.integer("node.workers", 0, 0..=1024),
         worker_queue: r.size("node.worker_queue", 64 * MIB, 64 * KIB..=4 * GIB),
-        max_memory: r.is_set("node.max_memory").then_some(max_memory),
+        max_memory,
         server_reference: r.string("node.server_reference", REFERENCE_HINT, is_server_reference),
         zone: r.string("node.zone", ZONE_HINT, is_zone).unwrap_or_default(),
         drain_rate: r.integer("node.drain_rate", 500, 1..=1_000_000),
@@ -248,14 +248,14 @@ fn read_persistence(r: &mut Reader) -> Persistence {
     let backend = r.choice("persistence.backend", &backends).unwrap_or(Backend::Disk);
     let replicas = r.integer("persistence.replicas", 1, 0..=1);
     let replicas = if r.is_set("persistence.replicas") { replicas } else { u32::from(backend == Backend::Disk) };
-    let reserve = r.size("persistence.disk.reserve", 256 * MIB, 0..=TIB) as u64;
+    let reserve = r.optional_size("persistence.disk.reserve", 0..=TIB as u64);
     Persistence {
         backend,
         commit: r.choice("persistence.commit", &commits).unwrap_or(Commit::Group),
         replicas,
         pending_bytes: r.size("persistence.pending_bytes", 64 * MIB, MIB..=TIB),
         disk: Disk {
-            reserve: r.is_set("persistence.disk.reserve").then_some(reserve),
+            reserve,
             cache: r.size("persistence.disk.cache", 16 * MIB, MIB..=TIB) as u64,
             journal: r.size("persistence.disk.journal", 64 * MIB, 64 * MIB..=TIB) as u64,
         },
@@ -264,10 +264,12 @@ fn read_persistence(r: &mut Reader) -> Persistence {
         mysql: super::sql::read(r, "persistence.mysql", 3306),
         commit_delay: r.duration("persistence.commit_delay", ms(4), ms(0)..=ms(100)),
         write_delay: r.duration("persistence.write_delay", ms(3), ms(0)..=ms(100)),
-        queue_depth: r.integer("persistence.queue_depth", 1000, 1..=BILLION),
-        queue_bytes: r.size("persistence.queue_bytes", 8 * MIB, KIB..=TIB),
+        queue_depth: Some(r.integer("persistence.queue_depth", 0, 1..=BILLION)).filter(|depth| *depth > 0),
+        queue_bytes: r.optional_size("persistence.queue_bytes", KIB..=TIB),
+        queue_quota: r.optional_size("persistence.queue_quota", MIB as u64..=1024 * TIB as u64),
+        abandoned_after: r.duration("persistence.abandoned_after", secs(3600), secs(0)..=secs(365 * 86_400)),
         queue_wait: r.duration("persistence.queue_wait", secs(1), ms(0)..=secs(60)),
-        when_full: r.choice("persistence.when_full", &policies).unwrap_or(WhenFull::DropOldest),
+        when_full: r.choice("persistence.when_full", &policies),
         queue_qos0: r.boolean("persistence.queue_qos0", false),
         default_priority: r.choice("persistence.default_priority", &ranks).unwrap_or(DefaultPriority::Lowest),
         max_offline_sessions: r.integer("persistence.max_offline_sessions", 1_000_000, 0..=BILLION),

@@ -9,7 +9,11 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
     let (mqtt, persistence) = (&config.mqtt, &config.persistence);
     let packet = mqtt.max_packet_size as usize;
     let rooms = [
-        ("persistence.queue_bytes", persistence.queue_bytes, "an offline client keeps one such message at a time"),
+        (
+            "persistence.queue_bytes",
+            persistence.queue_bytes.unwrap_or(0),
+            "an offline client keeps one such message at a time",
+        ),
         ("persistence.max_retained_bytes", persistence.max_retained_bytes, "such messages are not retained"),
         ("mqtt.max_delayed_bytes", mqtt.max_delayed_bytes, "such messages cannot be delayed"),
         (
@@ -20,7 +24,7 @@ pub(super) fn check(r: &mut Reader, config: &Config) {
     ];
     for (key, room, what) in rooms {
         if room >= packet || room == 0 {
-            continue; // 0 accepts nothing at all, which is deliberate
+            continue; // 0 is no limit, or deliberately accepts nothing at all
         }
         // Name a key that the operator has set rather than a default.
         let (given, why) = if r.is_set(key) {

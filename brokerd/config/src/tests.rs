@@ -236,7 +236,10 @@ fn durations_and_sizes_have_units() {
     assert_eq!(config.cluster.subscribe_timeout, Duration::from_millis(250));
     assert_eq!(config.cluster.route_grace, Duration::from_secs(7200));
     assert_eq!((config.mqtt.max_packet_size, config.mqtt.write_buffer), (65_536, 1_000_000));
-    assert_eq!((config.persistence.queue_bytes, config.persistence.when_full), (65_536, WhenFull::DropNewest));
+    assert_eq!(
+        (config.persistence.queue_bytes, config.persistence.when_full),
+        (Some(65_536), Some(WhenFull::DropNewest))
+    );
     assert!(config.persistence.queue_qos0);
 }
 

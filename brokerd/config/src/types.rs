@@ -231,11 +231,15 @@ pub struct Persistence {
     pub mysql: SqlServer,
     /// How long the write of a QoS 1 message waits for the PUBACK of its subscriber.
     pub write_delay: Duration,
-    pub queue_depth: usize,
-    pub queue_bytes: usize,
+    pub queue_depth: Option<usize>,
+    pub queue_bytes: Option<usize>,
+    /// The bytes that the queues of a node may have together. By default, the store decides.
+    pub queue_quota: Option<u64>,
+    /// How long a full queue refuses messages, before it drops its oldest.
+    pub abandoned_after: Duration,
     /// How long publishers wait for a connected client whose queue is half full.
     pub queue_wait: Duration,
-    pub when_full: WhenFull,
+    pub when_full: Option<WhenFull>,
     /// Whether to queue QoS 0 messages for a disconnected client.
     pub queue_qos0: bool,
     pub default_priority: DefaultPriority,

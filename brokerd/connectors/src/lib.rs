@@ -191,7 +191,7 @@ impl Bridges {
             // Kafka's client uses all its addresses by itself.
             addresses: if matches!(bridge.target, Target::Kafka { .. }) { 1 } else { bridge.addresses.len() },
             timeout: bridge.timeout.as_millis() as u64,
-            rejected_bytes: bridge.rejected_bytes,
+            rejected_bytes: bridge.dead_letter_bytes(self.shared.workers.max_memory()),
             refuses: bridge.refuses,
             has_clean_session: bridge.clean_session,
             marks,

@@ -54,7 +54,10 @@ async fn log_in(
         // Messages beyond this broker's window would delay the other broker's acknowledgements.
         receive_maximum: limits.window,
         // A broker drops larger messages silently. Those up to this size reach the dead-letter queue.
-        maximum_packet_size: limits.decode.max_packet_size.max(bridge.rejected_bytes as u32 / 4),
+        maximum_packet_size: limits
+            .decode
+            .max_packet_size
+            .max(bridge.rejected_bytes.unwrap_or(brokerd_config::MIN_DEAD_LETTERS) as u32 / 4),
         is_clean: bridge.clean_session,
         will: bridge.state_topic.as_deref().map(|topic| (topic, &b"0"[..])),
     };

@@ -53,6 +53,8 @@ pub struct State {
     /// Messages in this broker that the other side has not acknowledged.
     pub waiting: u64,
     pub waiting_bytes: u64,
+    /// The size at which the queue is full now.
+    pub queue_limit: u64,
     /// When the oldest waiting message was queued, in milliseconds since 1970, or 0.
     pub oldest: u64,
     pub dropped: u64,
@@ -158,6 +160,7 @@ impl Status {
         }
         // A store that does not answer leaves the last known time.
         state.oldest = if queue.waiting == 0 { 0 } else { oldest.unwrap_or(state.oldest) };
+        state.queue_limit = queue.limit;
         (state.waiting, state.waiting_bytes, *dropped_by_queue) = (queue.waiting, queue.bytes, queue.dropped);
     }
 }

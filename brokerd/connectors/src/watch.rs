@@ -38,8 +38,8 @@ pub(super) async fn run(bridges: Arc<Bridges>, alarms: Arc<Board>, stop: Cancell
     }
 }
 
-fn percent(bridge: &Bridge, state: &State) -> u64 {
-    (state.waiting_bytes * 100 / bridge.queue_bytes as u64).min(100)
+fn percent(state: &State) -> u64 {
+    (state.waiting_bytes * 100 / state.queue_limit.max(1)).min(100)
 }
 
 fn down_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
@@ -47,20 +47,27 @@ fn down_alarm(bridge: &Bridge, state: &State) -> Option<AlarmCause> {
         format!("the bridge {} is down: {}", bridge.name, state.alarm.as_ref()?),
         "Fix the target, or correct the bridge's settings. The bridge tries again automatically.",
     );
-    let what = what.field("queued_messages", state.waiting).field("queue_percent", percent(bridge, state));
+    let what = what.field("queued_messages", state.waiting).field("queue_percent", percent(state));
     Some(AlarmCause::critical("bridge_down", &bridge.name, what, LIST_COMMAND))
 }
 
 fn full_alarm(bridge: &Bridge, state: &State, has_dropped: bool) -> Option<AlarmCause> {
-    let (name, percent) = (&bridge.name, percent(bridge, state));
+    let (name, percent) = (&bridge.name, percent(state));
+    let more = match bridge.queue_bytes {
+        Some(_) => format!("raise bridges.{name}.queue_bytes"),
+        None => "give the node more space".to_owned(),
+    };
     let what = if has_dropped {
         let statement = format!("the bridge {name} has dropped messages that expired or had no room");
-        let remedy = format!("Fix the target, or raise bridges.{name}.queue_bytes or rejected_bytes.");
+        let remedy = format!("Fix the target, or {more}. For dead letters, raise bridges.{name}.rejected_bytes.");
         Description::new(statement, remedy).field("total_dropped_messages", state.dropped)
     } else if percent >= 50 && !(bridge.refuses && percent >= 100) {
         // A full queue that refuses messages has an alarm of its own.
-        let then = if bridge.refuses { "publishers are refused" } else { "the oldest are dropped" };
-        let remedy = format!("While it is full, {then}. Fix the target, or raise bridges.{name}.queue_bytes.");
+        let then = match bridge.refuses {
+            true => "publishers are refused, unless you choose when_full = \"drop_oldest\"",
+            false => "the oldest are dropped",
+        };
+        let remedy = format!("While it is full, {then}. Fix the target, or {more}.");
         Description::new(format!("the queue of the bridge {name} is at least half full"), remedy)
     } else {
         return None;

@@ -110,7 +110,7 @@ counters! {
     MessagesDropped = "messages.dropped": "Messages dropped before they reached any subscriber, for any reason",
     DroppedNoSubscribers = "messages.dropped.no_subscribers": "Messages without a subscriber",
     StoreRefused = "messages.dropped.not_kept": "Messages that the store refused or had no space for",
-    QueueRefused = "messages.dropped.refused": "Messages refused because of a full queue with when_full = \"refuse\"",
+    QueueRefused = "messages.dropped.refused": "Messages refused because a queue was full",
     DroppedRejected = "messages.dropped.rejected": "Messages refused by a rule with the action reject",
     RulesMatched = "rules.matched": "Runs of rules, for messages and events that their FROM names",
     RulesFailed = "rules.failed": "Runs of rules that failed",

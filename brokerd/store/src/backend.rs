@@ -80,6 +80,8 @@ pub struct Waiting {
     pub packet_id: Option<PacketId>,
     /// Whether PUBREC arrived. The message is then gone.
     pub is_released: bool,
+    /// The id of a [`crate::Body::Shared`]. Without it, the message counts in full for each of its sessions.
+    pub shared: Option<MessageId>,
 }
 
 /// A queue entry without its message.
@@ -114,7 +116,16 @@ pub struct Stored {
 impl From<&Stored> for Waiting {
     fn from(Stored { seq, entry, message }: &Stored) -> Self {
         let size = u32::try_from(message.heap_size()).unwrap_or(u32::MAX);
-        Self { seq: *seq, qos: entry.qos, size, expires_at: entry.expires_at, packet_id: None, is_released: false }
+        let shared = matches!(entry.body, crate::Body::Shared(..)).then_some(message.id);
+        Self {
+            seq: *seq,
+            qos: entry.qos,
+            size,
+            expires_at: entry.expires_at,
+            packet_id: None,
+            is_released: false,
+            shared,
+        }
     }
 }
 

@@ -32,6 +32,15 @@ pub struct SessionDetails {
     pub tenant: Option<Box<str>>,
     pub times: Option<SessionTimes>,
     pub drops: Option<Box<Drops>>,
+    pub full_queue: Option<FullQueueTimes>,
+}
+
+/// For a queue that has its share of the node's space, so that no restart prolongs the refusal of its publishers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FullQueueTimes {
+    pub full_since: UnixMillis,
+    /// Since when the client has taken none of its messages.
+    pub waiting_since: UnixMillis,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

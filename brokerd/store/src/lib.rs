@@ -47,7 +47,7 @@ pub use self::redis::{RedisSettings, redis};
 pub use backend::{
     Backend, Caps, Claim, Claimed, Delayed, Expired, Opening, Page, Retained, SessionHead, Stored, Survives, Waiting,
 };
-pub use details::{Membership, RetainedCursor, SessionDetails, SessionTimes};
+pub use details::{FullQueueTimes, Membership, RetainedCursor, SessionDetails, SessionTimes};
 pub use drops::{DropCause, Drops};
 pub use embedded::replica::{
     ChunkAck, DiskReplicas, MovedMessages, Next, Outgoing, Progress, ReplicaStore, Replicas, RowChunk,

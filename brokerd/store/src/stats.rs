@@ -8,6 +8,10 @@ pub const SYNC_BOUNDS_MICROS: [u64; 12] =
 pub struct BackendStats {
     /// Bytes on disk, measured once a second; 0 if unknown.
     pub disk_bytes: u64,
+    /// The free bytes of that disk at the same moment.
+    pub free_bytes: u64,
+    /// With fewer free bytes, the store is full. 0 without a disk.
+    pub reserve_bytes: u64,
     /// The number of shared messages, as far as they have been counted.
     pub shared_messages: u64,
     pub corrupt: u64,

@@ -2665,7 +2665,7 @@ pub struct NodeInfo {
     pub max_files: u64,
 }
 /// What keeps sessions and messages beyond the process.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Store {
     /// `memory` keeps nothing.
     #[prost(string, tag = "1")]
@@ -2702,6 +2702,32 @@ pub struct Store {
     /// Why no other node has a copy of the sessions. Empty if one has, or if none is due.
     #[prost(string, tag = "13")]
     pub no_copy: ::prost::alloc::string::String,
+    /// On the disk of the store; 0 without one.
+    #[prost(uint64, tag = "14")]
+    pub free_bytes: u64,
+    /// The size of the messages that wait for persistent sessions and bridges, and the space that they may take.
+    #[prost(uint64, tag = "15")]
+    pub queued_bytes: u64,
+    #[prost(uint64, tag = "16")]
+    pub queue_quota_bytes: u64,
+    /// At most ten, the largest first.
+    #[prost(message, repeated, tag = "17")]
+    pub large_queues: ::prost::alloc::vec::Vec<LargeQueue>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LargeQueue {
+    #[prost(string, tag = "1")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub messages: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// Bytes a second; negative while it shrinks.
+    #[prost(sint64, tag = "4")]
+    pub growth: i64,
+    /// For how long its client has taken none of these messages.
+    #[prost(uint64, tag = "5")]
+    pub waiting_seconds: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetainedMessage {

@@ -49,6 +49,7 @@ fn session_limits() -> SessionLimits {
         slow_qos0: true,
         priorities: Priorities::default(),
         page: 0,
+        sharing: None,
     };
     SessionLimits {
         queue,

@@ -137,7 +137,8 @@ async fn small_disk_fills_up_to_its_reserve() {
     if !mounts_are_allowed() {
         return;
     }
-    let node = Node::start(on_disk().with_mounts("mount -t tmpfs -o size=100m tmpfs \"$DATA\"")).await;
+    let options = on_disk().set("persistence.queue_quota", "1GiB");
+    let node = Node::start(options.with_mounts("mount -t tmpfs -o size=100m tmpfs \"$DATA\"")).await;
     let mut away = Raw::connect(node.mqtt(), &Connect::v5("away").persistent()).await;
     away.subscribe("t", 1).await;
     away.abort();

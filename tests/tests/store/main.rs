@@ -4,6 +4,7 @@
 
 mod bulk_moves;
 mod clean_members;
+mod deep_queues;
 mod disk_faults;
 mod doctor;
 mod down_at_start;

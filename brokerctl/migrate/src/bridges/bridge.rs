@@ -71,8 +71,8 @@ impl Bridge {
             report.note(&self.place, why);
         }
         self.set_state_topic(report);
-        let why = "`connection`: the bridge has its own queue of 256 MiB, which drops the oldest messages when it is \
-                   full. `queue_bytes` and `when_full` change this";
+        let why = "`connection`: the bridge has its own queue, which grows until space runs short. New messages are then \
+                   refused. `queue_bytes` and `when_full` change this";
         report.note(&self.place, why);
     }
 

@@ -8,7 +8,7 @@ use std::io::Write;
 
 use proto::admin::node_answer::Answer;
 use proto::admin::node_question::Question;
-use proto::admin::{NodeInfo, Nothing, Store};
+use proto::admin::{LargeQueue, NodeInfo, Nothing, Store};
 use serde::Serialize;
 
 pub(super) use self::health::uptime;
@@ -130,6 +130,31 @@ struct StoreDocument<'a> {
     commit_p99_us: Option<u64>,
     disk_bytes: u64,
     quarantined: u64,
+    free_bytes: u64,
+    queued_bytes: u64,
+    queue_quota_bytes: u64,
+    large_queues: Vec<QueueDocument<'a>>,
+}
+
+#[derive(Serialize)]
+struct QueueDocument<'a> {
+    clientid: &'a str,
+    messages: u64,
+    bytes: u64,
+    growth_bytes_per_s: i64,
+    waiting_s: u64,
+}
+
+impl<'a> QueueDocument<'a> {
+    fn new(LargeQueue { client_id, messages, bytes, growth, waiting_seconds }: &'a LargeQueue) -> Self {
+        Self {
+            clientid: client_id,
+            messages: *messages,
+            bytes: *bytes,
+            growth_bytes_per_s: *growth,
+            waiting_s: *waiting_seconds,
+        }
+    }
 }
 
 impl<'a> StoreDocument<'a> {
@@ -146,6 +171,10 @@ impl<'a> StoreDocument<'a> {
             commit_p99_us: Some(store.commit_p99_micros).filter(|micros| *micros != u64::MAX),
             disk_bytes: store.disk_bytes,
             quarantined: store.quarantined,
+            free_bytes: store.free_bytes,
+            queued_bytes: store.queued_bytes,
+            queue_quota_bytes: store.queue_quota_bytes,
+            large_queues: store.large_queues.iter().map(QueueDocument::new).collect(),
         }
     }
 }
@@ -153,7 +182,24 @@ impl<'a> StoreDocument<'a> {
 fn render(info: &NodeInfo, out: &mut dyn Write) -> Result<(), Failure> {
     let NodeInfo { name: node, version, state: status, .. } = info;
     writeln!(out, "Node '{}' {} is {}", printable(node), printable(version), printable(status))?;
-    info.store.as_ref().map_or(Ok(()), |store| render_store(store, out))
+    let Some(store) = &info.store else { return Ok(()) };
+    render_store(store, out)?;
+    render_queues(store, out)
+}
+
+fn render_queues(store: &Store, out: &mut dyn Write) -> Result<(), Failure> {
+    if store.large_queues.is_empty() {
+        return Ok(());
+    }
+    writeln!(out, "Queues use {} of {} bytes", store.queued_bytes, store.queue_quota_bytes)?;
+    for LargeQueue { client_id, messages, bytes, growth, waiting_seconds } in &store.large_queues {
+        let client = printable(client_id);
+        writeln!(
+            out,
+            "  {client}: {messages} messages, {bytes} bytes, {growth:+} a second; none taken for {waiting_seconds} s"
+        )?;
+    }
+    Ok(())
 }
 
 fn render_store(store: &Store, out: &mut dyn Write) -> Result<(), Failure> {
@@ -167,7 +213,8 @@ fn render_store(store: &Store, out: &mut dyn Write) -> Result<(), Failure> {
         micros => format!("{} ms", millis(micros)),
     };
     let (commits, mean) = (store.commits, millis(store.commit_mean_micros));
-    writeln!(out, "  {commits} commits, mean {mean} ms, p99 {p99}; {} bytes on disk", store.disk_bytes)?;
+    let free = if store.free_bytes > 0 { format!(", {} free", store.free_bytes) } else { String::new() };
+    writeln!(out, "  {commits} commits, mean {mean} ms, p99 {p99}; {} bytes on disk{free}", store.disk_bytes)?;
     writeln!(out, "  {} changes ({} bytes) wait", store.pending_ops, store.pending_bytes)?;
     if store.quarantined > 0 {
         writeln!(out, "! {} records could not be read and were set aside", store.quarantined)?;

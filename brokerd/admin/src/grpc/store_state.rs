@@ -1,6 +1,7 @@
 //! The state and statistics of the store, for the API and the metrics. Never blocks.
 
 use brokerd_base::metrics::{COMMIT, Histogram};
+use brokerd_engine::worker::{LargeQueue, QueueUsage};
 use proto::admin as wire;
 use store::{Commit, SYNC_BOUNDS_MICROS, State, Stats, Store};
 
@@ -8,8 +9,12 @@ use super::stored_data::StoredData;
 
 impl StoredData {
     pub(super) fn state(&self) -> wire::Store {
+        let QueueUsage { used, quota, large } = self.workers.queue_usage();
+        let large_queues = large.into_iter().map(large_queue).collect();
+        let queues =
+            wire::Store { queued_bytes: used, queue_quota_bytes: quota, large_queues, ..wire::Store::default() };
         let Some(store) = &self.store else {
-            return wire::Store { backend: "memory".into(), state: "ok".into(), ..wire::Store::default() };
+            return wire::Store { backend: "memory".into(), state: "ok".into(), ..queues };
         };
         let stats = store.stats();
         let (state, reason) = match &stats.state {
@@ -31,6 +36,8 @@ impl StoredData {
             quarantined: stats.backend.corrupt,
             is_shared: store.caps().is_shared,
             no_copy: store.copies().map(|copies| copies.why_missing()).unwrap_or_default(),
+            free_bytes: stats.backend.free_bytes,
+            ..queues
         }
     }
 
@@ -57,16 +64,24 @@ impl StoredData {
     }
 
     pub(super) fn gauges(&self) -> Vec<(&'static str, u64)> {
-        let Some(store) = &self.store else { return Vec::new() };
+        let QueueUsage { used, quota, .. } = self.workers.queue_usage();
+        let mut gauges = vec![("queues.used.bytes", used), ("queues.quota.bytes", quota)];
+        let Some(store) = &self.store else { return gauges };
         let stats = store.stats();
-        vec![
+        gauges.extend([
             ("store.pending.changes", stats.queued_ops),
             ("store.pending.bytes", stats.queued_bytes),
             ("store.disk.bytes", stats.backend.disk_bytes),
             ("store.copies", u64::from(store.copies().is_some_and(|copies| copies.is_named()))),
+            ("store.disk.free.bytes", stats.backend.free_bytes),
             ("store.messages.shared", stats.backend.shared_messages),
-        ]
+        ]);
+        gauges
     }
+}
+
+fn large_queue(LargeQueue { client_id, messages, bytes, growth, waiting_seconds }: LargeQueue) -> wire::LargeQueue {
+    wire::LargeQueue { client_id: client_id.to_string(), messages, bytes, growth, waiting_seconds }
 }
 
 fn commit_mode_name(store: &Store) -> &'static str {

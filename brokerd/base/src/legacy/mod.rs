@@ -33,6 +33,12 @@ pub fn form_between(one: &str, other: &str) -> Form {
     }
 }
 
+/// False for an unknown release.
+#[must_use]
+pub fn is_former_release(release: &str) -> bool {
+    is_at_least(release, OLDEST_PEER) && !is_at_least(release, FIRST_WITH_TYPED_FORM)
+}
+
 /// The form of the records that a node wants in answer to this request.
 #[must_use]
 pub const fn form_of_fetch(fetch: &proto::claims::Fetch) -> Form {

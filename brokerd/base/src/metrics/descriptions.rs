@@ -32,6 +32,8 @@ const GAUGES: &[(&str, &str)] = &[
         "Deleted retained messages that have no tombstone because the tombstone limit was reached",
     ),
     ("delayed.count", "Delayed messages waiting to be published"),
+    ("queues.used.bytes", "Size of the messages that wait for persistent sessions and bridges"),
+    ("queues.quota.bytes", "Space that these messages may take; the largest queue is full before they have all of it"),
     ("memory.used.bytes", "Memory used by this process"),
     ("memory.limit.bytes", "Memory available to this process, on the machine or in its container"),
     ("subscriptions.shared.count", "Members of shared subscriptions on this node"),
@@ -56,6 +58,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("store.pending.bytes", "Size of the changes in store.pending.changes"),
     ("store.copies", "Other nodes with a complete replica of this node's sessions"),
     ("store.disk.bytes", "Size of the store on disk"),
+    ("store.disk.free.bytes", "Free space on the disk of the store, including the reserve"),
     ("store.messages.shared", "Messages stored once for several sessions"),
 ];
 

@@ -269,6 +269,10 @@ pub trait Forward: Send + Sync {
     fn is_from_failed_peer(&self, _: mqtt::MessageId) -> bool {
         false
     }
+    /// Whether a linked peer runs the previous release, which cannot hold deep queues.
+    fn has_former_peer(&self) -> bool {
+        false
+    }
     /// The peers from whose MQTT 3 publishers a full or failing store takes no more messages.
     fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
         Vec::new()

@@ -223,6 +223,10 @@ impl Forward for Core {
         *self.own_copies.copied_until.lock()
     }
 
+    fn has_former_peer(&self) -> bool {
+        self.all_peers().iter().any(|peer| peer.is_linked() && legacy::is_former_release(&peer.status.lock().version))
+    }
+
     fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
         receive::peers_without_mqtt3_allowance(self)
     }

@@ -14,6 +14,7 @@ const SECTIONS: &[&str] = &[
     "bridges",
     "history",
     "mqtt",
+    "persistence.abandoned_after",
     "persistence.default_priority",
     "persistence.queue_bytes",
     "persistence.queue_depth",

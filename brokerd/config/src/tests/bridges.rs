@@ -10,7 +10,7 @@ const CLUSTER: &str = "[cluster]\nsecret = 'sixteen bytes or more'\n";
 fn minimal_mqtt_bridge_gets_defaults() {
     let bridge = load_ok(&with_file(BRIDGE)).bridges.remove(0);
     assert_eq!((bridge.address(), bridge.session()), ("mqtt://hub:1883".into(), "$bridge/cloud".into()));
-    assert_eq!((&*bridge.client_id, bridge.is_v5, bridge.queue_bytes), ("pump-7.cloud", true, 256 << 20));
+    assert_eq!((&*bridge.client_id, bridge.is_v5, bridge.queue_bytes), ("pump-7.cloud", true, None));
 }
 
 #[test]

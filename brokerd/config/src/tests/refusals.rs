@@ -382,9 +382,9 @@ fn conflicting_size_limits_cause_warnings() {
     let told =
         |set: &[&str]| load_ok(&with_set_flags(set)).warnings.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert!(told(&[]).is_empty());
-    let firmware = told(&["mqtt.max_packet_size=64MiB"]);
-    assert_eq!(firmware.len(), 1, "{firmware:?}");
-    assert!(firmware[0].contains("is larger than persistence.queue_bytes = 8388608"), "{firmware:?}");
+    assert!(told(&["mqtt.max_packet_size=64MiB"]).is_empty());
+    let firmware = told(&["mqtt.max_packet_size=268435460"]);
+    assert!(firmware.iter().any(|it| it.contains("is larger than mqtt.max_partial_bytes = 268435456")), "{firmware:?}");
     for key in ["persistence.queue_bytes", "persistence.max_retained_bytes", "mqtt.max_delayed_bytes"] {
         let small = told(&[&format!("{key}=64KiB")]);
         assert!(small.len() == 1 && small[0].starts_with(key), "{small:?}");

@@ -34,6 +34,7 @@ pub use mqtt::session::EndCause;
 pub use parts::connection_log::ConnectionEvent;
 pub use parts::delayed::delayed_topic;
 pub use parts::intake::EchoCheck;
+pub use parts::queue_space::{LargeQueue, QueueUsage};
 pub use parts::tenants::tenant::TenantUsage;
 pub use sessions::history::RefusedRequest;
 pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS, RETAINED_LIMIT_FOR_BRIDGES};

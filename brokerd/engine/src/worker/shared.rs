@@ -26,6 +26,7 @@ use crate::worker::parts::client_log::rate_limit::LogLimits;
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::history_filters::HistoryFilters;
+use crate::worker::parts::queue_space::NodeQueueSpace;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::sessions::connected::ConnectedClients;
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) transactions: Option<Arc<Transactions>>,
     pub(crate) delayed: Arc<DelayedBudget>,
     pub(crate) backlogs: Arc<NodeBacklogs>,
+    pub(crate) queue_space: Arc<NodeQueueSpace>,
     /// The number of sessions without a connection, for all workers.
     pub(crate) offline: Arc<NodeOfflineCount>,
     /// See [`crate::worker::parts::outbox::uncommitted`].

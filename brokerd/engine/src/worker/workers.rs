@@ -19,6 +19,7 @@ use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
 use crate::worker::parts::exclusives::ExclusiveFilters;
 use crate::worker::parts::groups::recordings::NodeRecordings;
+use crate::worker::parts::queue_space::NodeQueueSpace;
 use crate::worker::parts::queued_wills::QueuedWills;
 use crate::worker::parts::tenants::Tenants;
 use crate::worker::parts::tenants::tenant::LastCount;
@@ -73,6 +74,7 @@ pub struct Workers {
     pub(crate) recordings: Arc<NodeRecordings>,
     pub(crate) traces: Arc<Traces>,
     pub(crate) queue_problems: Arc<QueueProblems>,
+    pub(crate) queue_space: Arc<NodeQueueSpace>,
     pub(crate) rulebook: Arc<Rulebook>,
     pub(crate) tenants: Arc<Tenants>,
     pub(crate) certificates_since: Arc<std::sync::atomic::AtomicU64>,
@@ -107,6 +109,7 @@ impl Workers {
             recordings: Arc::default(),
             traces: Arc::default(),
             queue_problems: Arc::default(),
+            queue_space: Arc::default(),
             rulebook: Arc::new(Rulebook::new(count)),
             tenants: Arc::default(),
             certificates_since: Arc::default(),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::run::Run;
+use super::space::Holders;
 use super::{Delivery, MessageMeta, Stage};
 use crate::{Qos, Time};
 
@@ -18,17 +19,19 @@ pub(super) struct Entry {
     pub(super) body: Option<Delivery>,
     /// Only in a queue, and without a body.
     pub(super) run: Option<Box<Run>>,
+    /// Only for a large stored message near the front of a queue.
+    pub(super) holders: Option<Holders>,
 }
 
 impl Entry {
     pub(super) fn new(seq: u64, delivery: Delivery) -> Self {
         let message = &delivery.message;
         let (size, expires_at) = (message.heap_size(), message.expires_at);
-        Self { seq, qos: delivery.qos, size, expires_at, body: Some(delivery), run: None }
+        Self { seq, qos: delivery.qos, size, expires_at, body: Some(delivery), run: None, holders: None }
     }
 
     pub(super) const fn without_body(seq: u64, qos: Qos, size: usize, expires_at: Option<Time>) -> Self {
-        Self { seq, qos, size, expires_at, body: None, run: None }
+        Self { seq, qos, size, expires_at, body: None, run: None, holders: None }
     }
 
     /// For a run, this describes an average message with the first number.

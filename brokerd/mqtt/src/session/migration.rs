@@ -135,6 +135,7 @@ mod tests {
             slow_qos0,
             priorities,
             page: 0,
+            sharing: None,
         };
         SessionLimits {
             queue,

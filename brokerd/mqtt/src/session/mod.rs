@@ -28,6 +28,7 @@ mod queue_bound;
 mod reclaim;
 mod run;
 mod sending;
+mod space;
 mod state;
 mod subscription_table;
 mod subscriptions;
@@ -59,15 +60,16 @@ pub use outputs::{Closing, Event, LargePayload, Outputs, Tally};
 pub use paging::{PAGE_BYTES, Recount};
 pub use persistence::{MessageMeta, SessionSnapshot, Stage};
 pub use queue::Priorities;
-pub use queue_bound::{QueueLimits, WhenFull};
+pub use queue_bound::{AtShare, FullQueue, FullState, QueueLimits, Sharing, WhenFull};
 pub use reclaim::Reclaim;
+pub use space::Holders;
 pub use subscriptions::{Ended, Granted, Requested};
 pub use timeouts::Due;
 pub use unsent::{WriteBuffer, WritePosition};
 pub use will::Will;
 
 use inbound::Inbound;
-use outbound::Outbound;
+use outbound::{Outbound, Receiver};
 use subscriptions::Subscriptions;
 
 /// The limits of all sessions on a node.
@@ -105,6 +107,7 @@ impl Default for SessionLimits {
                 slow_qos0: true,
                 priorities: Priorities::default(),
                 page: 0,
+                sharing: None,
             },
             write_buffer: 64 << 10,
             max_subscriptions: 0,
@@ -268,7 +271,8 @@ impl Session {
     /// Sends a message to the client, or queues it.
     pub fn deliver(&mut self, delivery: &Delivery, limits: &SessionLimits, now: Time, out: &mut Outputs) {
         let is_member = || self.subscriptions.shared_or_exclusive().any(Granted::is_shared);
-        self.outbound.send_or_queue(delivery, self.connection.as_deref_mut(), is_member, limits, now, out);
+        let receiver = Receiver { connection: self.connection.as_deref_mut(), expiry: &self.expiry, is_member };
+        self.outbound.send_or_queue(delivery, receiver, limits, now, out);
     }
 
     /// Sends waiting messages, as far as window and write buffer allow. Call this after flushing the write buffer.

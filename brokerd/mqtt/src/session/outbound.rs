@@ -46,9 +46,17 @@ impl Delivery {
     }
 
     /// A bridge gets every message at QoS 1, but the publisher of a QoS 0 message waits for nothing.
-    fn published_qos(&self) -> Qos {
+    pub(super) fn published_qos(&self) -> Qos {
         self.qos.min(self.message.qos)
     }
+}
+
+/// The rest of a session, as far as a delivery needs it.
+pub(super) struct Receiver<'a, F> {
+    pub(super) connection: Option<&'a mut Connection>,
+    pub(super) expiry: &'a u32,
+    /// Whether it has a shared subscription.
+    pub(super) is_member: F,
 }
 
 #[derive(Debug, Default)]
@@ -126,8 +134,7 @@ impl Outbound {
     pub(super) fn send_or_queue(
         &mut self,
         delivery: &Delivery,
-        connection: Option<&mut Connection>,
-        is_member: impl FnOnce() -> bool,
+        Receiver { connection, expiry, is_member }: Receiver<'_, impl FnOnce() -> bool>,
         limits: &SessionLimits,
         now: Time,
         out: &mut Outputs,
@@ -141,6 +148,7 @@ impl Outbound {
                 return;
             }
             let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
+            self.queue.is_persistent = true;
             self.enqueue(delivery.clone(), &limits.queue, bound, false, now, out);
             return;
         };
@@ -161,6 +169,7 @@ impl Outbound {
                     bound = bound.at_least(&self.queue);
                 }
             }
+            self.queue.is_persistent = *expiry > 0;
             self.enqueue(delivery.clone(), &limits.queue, bound, true, now, out);
         }
     }
@@ -192,6 +201,10 @@ impl Outbound {
             out.changes.push(Change::Queued { seq: place.seq, delivery, id: None });
         }
         let (is_first, is_held) = (self.queue.is_empty(), is_connected || self.holds_bodies());
+        if is_first {
+            self.queue.waiting_since = Some(now);
+        }
+        self.queue.count_growth(&mut place, out);
         if place.is_stored() && !self.holds_bodies() && (!is_connected || self.is_too_long_for_memory(limits)) {
             place.unload();
             self.queue.push_stored(place, rank, &limits.priorities, limits.run_bytes());
@@ -199,7 +212,8 @@ impl Outbound {
             self.queue.push(place, rank, &limits.priorities);
         }
         let is_half_full = self.queue.len() * 2 >= limits.depth || self.queue.bytes() * 2 >= limits.bytes;
-        out.fills |= is_held && (is_first || is_half_full) || limits.refuses(self.queue.bytes());
+        let is_watched = limits.sharing.is_some_and(|sharing| self.queue.bytes() >= sharing.watched_bytes);
+        out.fills |= is_held && (is_first || is_half_full) || is_watched || limits.refuses(self.queue.bytes());
     }
 
     /// Sends messages in flight again, then queued ones, as far as window and write buffer allow.
@@ -238,7 +252,10 @@ impl Outbound {
             if is_shut || next.body.is_none() {
                 return;
             }
-            if let Some(place) = self.queue.pop() {
+            let queue = &mut *self.queue;
+            if let Some(place) = queue.pop() {
+                queue.waiting_since = Some(now);
+                out.tally.queue_growth -= queue.counted_size(&place);
                 self.send_new(place, false, connection, now, out);
             }
         }

@@ -78,6 +78,8 @@ pub struct Outputs {
     pub fills: bool,
     /// Whether a message above QoS 0 did not fit into a queue with [`super::WhenFull::Refuse`].
     pub overflows: bool,
+    /// Whether the queue of a clean session has exceeded its size. It has the new message, but the caller must disconnect it.
+    pub has_outgrown: bool,
     /// Counts for the metrics.
     pub tally: Tally,
     /// The pool for messages in events.
@@ -88,6 +90,7 @@ pub struct Outputs {
     pub(super) last_drop: Option<super::Dropped>,
     /// See [`Self::drop_count`].
     pub(super) drop_count: u64,
+    pub(super) last_queued: super::space::LastQueued,
 }
 
 impl Outputs {
@@ -122,6 +125,8 @@ pub struct Tally {
     pub control_character: u64,
     /// Messages sent without the properties that have a control character.
     pub properties_omitted: u64,
+    /// The bytes that persistent queues have got above QoS 0, less those that they have sent or displaced.
+    pub queue_growth: i64,
 }
 
 impl Tally {

@@ -7,9 +7,10 @@ use std::ops::RangeInclusive;
 
 use super::entry::Entry;
 use super::lazy::EmptyValue;
+use super::queue_bound::FullQueue;
 use super::reclaim::Reclaim;
 use super::{Delivery, MessageMeta, Stage};
-use crate::{Time, topic};
+use crate::{Qos, Time, topic};
 
 /// A list has space for this many entries from the start, so a run would save nothing.
 const MIN_ENTRIES_FOR_RUNS: usize = 4;
@@ -55,6 +56,13 @@ pub(super) struct Queue {
     is_max_exact: bool,
     /// The size limit, if this is the queue of a history. Such a queue has no priorities. KiB fit into the padding.
     pub(super) history_kib: Option<NonZeroU32>,
+    /// The number and the size of the messages at QoS 0.
+    qos0: (usize, usize),
+    /// Whether its session outlasts the connection, as of the last new message.
+    pub(super) is_persistent: bool,
+    /// Since when the client has taken none of these messages.
+    pub(super) waiting_since: Option<Time>,
+    pub(super) full: Option<Box<FullQueue>>,
 }
 
 impl EmptyValue for Queue {
@@ -67,6 +75,10 @@ impl EmptyValue for Queue {
         max_size: 0,
         is_max_exact: false,
         history_kib: None,
+        qos0: (0, 0),
+        is_persistent: false,
+        waiting_since: None,
+        full: None,
     };
 
     fn is_empty(&self) -> bool {
@@ -107,9 +119,21 @@ impl Queue {
         self.uncounted_from
     }
 
+    pub(super) const fn qos0(&self) -> (usize, usize) {
+        self.qos0
+    }
+
+    /// What a message of this queue takes of the node's quota.
+    pub(super) fn counted_size(&self, entry: &Entry) -> i64 {
+        if self.is_persistent && entry.qos != Qos::AtMostOnce { entry.size as i64 } else { 0 }
+    }
+
     #[inline]
     fn count_in(&mut self, entry: &Entry) {
         self.bytes += entry.size;
+        if entry.qos == Qos::AtMostOnce {
+            self.qos0 = (self.qos0.0 + 1, self.qos0.1 + entry.size);
+        }
         if entry.run.is_some() {
             self.folded += entry.count() - 1;
             if entry.is_uncounted() {
@@ -123,6 +147,9 @@ impl Queue {
     #[inline]
     fn count_out(&mut self, entry: &Entry) {
         self.bytes -= entry.size;
+        if entry.qos == Qos::AtMostOnce {
+            self.qos0 = (self.qos0.0 - 1, self.qos0.1 - entry.size);
+        }
         self.is_max_exact &= entry.size < self.max_size;
         if entry.run.is_some() {
             self.folded -= entry.count() - 1;
@@ -236,6 +263,7 @@ impl Queue {
         let mut end = Self::default();
         self.unranked.drain(at..).for_each(|place| end.push_unranked(place));
         (self.bytes, self.is_max_exact) = (self.bytes - end.bytes, false);
+        self.qos0 = (self.qos0.0 - end.qos0.0, self.qos0.1 - end.qos0.1);
         end
     }
 

@@ -27,6 +27,52 @@ pub struct QueueLimits {
     pub priorities: Priorities,
     /// How many messages of a stored queue are read ahead for a connected client. With 0, it has all of them in memory.
     pub page: usize,
+    /// `None` if only the limits above apply.
+    pub sharing: Option<Sharing>,
+}
+
+/// Lets a queue take a share of the node's space, of which the caller keeps the account.
+#[derive(Clone, Copy, Debug)]
+pub struct Sharing {
+    /// Whether `depth` is only a default. It then drops only messages at QoS 0.
+    pub lifts_depth: bool,
+    /// The same for `bytes`. A clean session that exceeds it sets [`Outputs::has_outgrown`].
+    pub lifts_bytes: bool,
+    /// From this size on, each new message sets [`Outputs::fills`].
+    pub watched_bytes: usize,
+    /// What the caller does with a queue that has its share.
+    pub at_share: AtShare,
+}
+
+/// The policy for a queue that has its share of the node's space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtShare {
+    /// Refuse new messages.
+    Refuse,
+    /// Refuse them until the queue counts as abandoned, and then drop.
+    RefuseThenDrop,
+    /// Drop messages by [`QueueLimits::when_full`].
+    Drop,
+}
+
+/// A queue that has reached its limit, and is still at least half full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FullQueue {
+    /// When it became full, plus the time in which it has had room since.
+    pub since: Time,
+    /// What happens to new messages.
+    pub state: FullState,
+}
+
+/// What happens to the new messages of a [`FullQueue`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FullState {
+    /// The caller refuses them. Those that it cannot refuse fit up to this size.
+    Refusing(usize),
+    /// The queue drops messages, and shrinks towards this size.
+    Dropping(usize),
+    /// They fit again since this time.
+    Relieved(Time),
 }
 
 /// The policy for a full queue.
@@ -68,6 +114,23 @@ impl QueueLimits {
 }
 
 impl QueueCapacity {
+    /// Only the limits on the number, on the size, or on both.
+    const fn only(self, messages: bool, bytes: bool) -> Self {
+        Self {
+            messages: if messages { self.messages } else { usize::MAX },
+            bytes: if bytes { self.bytes } else { usize::MAX },
+            ..self
+        }
+    }
+
+    /// Like [`Self::has_capacity`], but only the messages at QoS 0 count.
+    fn has_capacity_for_qos0(self, queue: &mut Queue, size: usize) -> bool {
+        match queue.qos0() {
+            (count, _) if count == queue.len() => self.has_capacity(queue, size),
+            (count, bytes) => count == 0 || count < self.messages && bytes + size <= self.bytes,
+        }
+    }
+
     /// Lets a queue keep the size that it has reached while publishers waited for its client. Otherwise one message
     /// during a reconnect, a move or a failover would drop thousands.
     pub(super) fn at_least(self, queue: &Queue) -> Self {
@@ -84,6 +147,45 @@ impl QueueCapacity {
     }
 }
 
+/// The search for the place of a new message.
+struct Room<'a> {
+    queue: &'a mut Queue,
+    delivery: &'a Delivery,
+    limits: &'a QueueLimits,
+    now: Time,
+    out: &'a mut Outputs,
+}
+
+impl Room<'_> {
+    /// Drops messages until the new one `fits`, but no valid one above `max_qos`. Returns whether it fits.
+    #[inline]
+    fn make(&mut self, max_qos: Qos, fits: impl Fn(&mut Queue) -> bool) -> bool {
+        let Self { queue, delivery, limits, now, out } = self;
+        // An estimate is no reason to drop a message.
+        if fits(queue) || queue.uncounted_from().is_some() {
+            return true;
+        }
+        while let Some(expired) = (!fits(queue)).then(|| queue.pop_expired(*now)).flatten() {
+            out.drop_entry(DropReason::Expired, &expired, None); // before dropping any valid message
+            out.tally.queue_growth -= queue.counted_size(&expired);
+            record_removal(&expired, &mut out.changes);
+        }
+        if limits.when_full == WhenFull::DropOldest {
+            let rank = Queue::rank(delivery.message.topic(), &limits.priorities);
+            while !fits(queue)
+                && queue.front().is_some_and(|first| first.qos <= max_qos)
+                && let Some(oldest) = queue.evict(rank, &limits.priorities)
+            {
+                out.drop_entry(DropReason::QueueFull, &oldest, Some(*delivery));
+                out.fills = true;
+                out.tally.queue_growth -= queue.counted_size(&oldest);
+                record_removal(&oldest, &mut out.changes);
+            }
+        }
+        fits(queue)
+    }
+}
+
 impl Outbound {
     /// Drops messages by policy until a new one fits. Returns false if it cannot fit.
     pub(super) fn make_room(
@@ -95,25 +197,39 @@ impl Outbound {
         out: &mut Outputs,
     ) -> bool {
         let size = delivery.message.heap_size();
-        let queue = &mut self.queue;
-        let is_full = |queue: &mut Queue| !bound.has_capacity(queue, size);
-        // An estimate is no reason to drop a message.
-        if !is_full(queue) || queue.uncounted_from().is_some() {
-            return true;
-        }
-        while let Some(expired) = is_full(queue).then(|| queue.pop_expired(now)).flatten() {
-            out.drop_entry(DropReason::Expired, &expired, None); // before dropping any valid message
-            record_removal(&expired, &mut out.changes);
-        }
-        if limits.when_full == WhenFull::DropOldest {
-            let rank = Queue::rank(delivery.message.topic(), &limits.priorities);
-            while let Some(oldest) = is_full(queue).then(|| queue.evict(rank, &limits.priorities)).flatten() {
-                out.drop_entry(DropReason::QueueFull, &oldest, Some(delivery));
-                out.fills = true;
-                record_removal(&oldest, &mut out.changes);
+        let queue = &mut *self.queue;
+        let mut room = Room { queue, delivery, limits, now, out };
+        let Some(Sharing { lifts_depth, lifts_bytes, .. }) = limits.sharing else {
+            return room.make(Qos::ExactlyOnce, |queue| bound.has_capacity(queue, size));
+        };
+        if delivery.qos == Qos::AtMostOnce {
+            let mut defaults = bound.only(lifts_depth, lifts_bytes);
+            if lifts_depth && bound.messages != usize::MAX {
+                // `bound` may have grown with the other messages.
+                defaults.messages = bound.messages.min(limits.depth.max(room.queue.qos0().0));
             }
+            if !room.make(Qos::AtMostOnce, |queue| defaults.has_capacity_for_qos0(queue, size)) {
+                return false;
+            }
+        } else if !room.queue.is_persistent {
+            let defaults = bound.only(false, lifts_bytes);
+            let fits = room.make(Qos::AtMostOnce, |queue| defaults.has_capacity(queue, size));
+            room.out.has_outgrown |= !fits;
         }
-        !is_full(queue)
+        let cap = match room.queue.full.as_deref().map(|full| full.state) {
+            None | Some(FullState::Relieved(_)) if lifts_depth && lifts_bytes => return true,
+            None | Some(FullState::Relieved(_)) => usize::MAX,
+            // A publisher cannot be told about QoS 0.
+            Some(FullState::Refusing(_)) if delivery.published_qos() == Qos::AtMostOnce => return false,
+            // The share can fall far below the size at once. A message then displaces only twice its own size.
+            Some(FullState::Refusing(cap) | FullState::Dropping(cap)) => {
+                cap.max(room.queue.bytes().saturating_sub(size))
+            }
+        };
+        let chosen = bound.only(!lifts_depth, !lifts_bytes);
+        room.make(Qos::ExactlyOnce, |queue| {
+            chosen.has_capacity(queue, size) && (queue.bytes() + size <= cap || queue.is_empty())
+        })
     }
 
     pub(super) fn drop_expired(&mut self, now: Time, out: &mut Outputs) {

@@ -143,7 +143,8 @@ impl Entry {
         };
         let is_near = next.seq.checked_sub(base).is_some_and(|distance| (1..SPAN).contains(&distance));
         let are_stored = self.body.is_none() && next.body.is_none() && next.run.is_none();
-        if !is_near || !are_stored || self.size + next.size > max_bytes {
+        let are_counted_alone = self.holders.is_none() && next.holders.is_none();
+        if !is_near || !are_stored || !are_counted_alone || self.size + next.size > max_bytes {
             return false;
         }
         if self.run.is_none() {

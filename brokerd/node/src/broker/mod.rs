@@ -23,6 +23,7 @@ mod open_store;
 mod overflow;
 mod peer_queues;
 mod persistence;
+mod queue_metrics;
 mod ready;
 mod release;
 mod reload;
@@ -76,6 +77,7 @@ use brokerd_engine::worker::{Dependencies, Restored, Workers};
 use brokerd_http::Http;
 pub use history_metrics::history_metrics;
 pub(crate) use import::at_start::prepare_restore;
+pub use queue_metrics::queue_metrics;
 pub use reload::{Origin, ReadSources};
 pub use rule_engine::rule_metrics;
 pub use sparkplug_metrics::sparkplug_metrics;
@@ -391,6 +393,7 @@ impl NodeParts {
             if is_own {
                 self.time = self.time.go_on(before);
             }
+            self.time.last_run = before.map(|(calendar, _)| calendar);
             self.gap = ClockGap::find(before, !is_own).map(Arc::new);
             // Save the calendar before the first use, because the process may be killed at any moment.
             self.data.save_calendar(self.time.read().wall, self.wall_time())?;

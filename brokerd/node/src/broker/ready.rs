@@ -161,6 +161,7 @@ impl Subject for NodeStatus {
     fn named(&self) -> Vec<Named> {
         let mut all = bridging::metric_values(&self.bridges);
         all.extend(rule_engine::metric_values(&self.rulebook));
+        all.extend(super::queue_metrics::metric_values(&self.workers));
         all.extend(self.this_node.histories().into_iter().flat_map(|it| history_metrics::metric_values(it)));
         all
     }

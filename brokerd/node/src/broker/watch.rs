@@ -10,7 +10,7 @@ use brokerd_base::metrics::{Counter, Counters};
 use brokerd_base::overload::Overload;
 use brokerd_base::{limits, telemetry};
 use brokerd_engine::listener::Listeners;
-use brokerd_engine::worker::Workers;
+use brokerd_engine::worker::{LargeQueue, QueueUsage, Workers};
 use store::{State, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -35,8 +35,9 @@ pub(super) async fn monitor_store(store: Arc<Store>, place: PathBuf, alarms: Arc
 
 fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
     let (name, is_shared) = (store.caps().name, store.caps().is_shared);
-    match store.stats().state {
-        State::Ok => None,
+    let stats = store.stats();
+    match stats.state {
+        State::Ok => low_disk_alarm(&stats.backend, place),
         State::Full => {
             let (cure, next) = if is_shared {
                 let cure = "Give its server more space, but do not let it evict data";
@@ -67,6 +68,21 @@ fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
             Some(AlarmCause::critical("store_down", name, what, SHOW_STORE_COMMAND))
         }
     }
+}
+
+fn low_disk_alarm(disk: &store::BackendStats, place: &Path) -> Option<AlarmCause> {
+    if disk.free_bytes / 2 >= disk.reserve_bytes {
+        return None;
+    }
+    let place = place.display().to_string();
+    let what = Description::new(
+        "the disk of the store is nearly full",
+        format!(
+            "Free space on the file system of {place}. Below `persistence.disk.reserve`, the node refuses messages."
+        ),
+    );
+    let what = what.field("free_mib", disk.free_bytes >> 20).field("reserve_mib", disk.reserve_bytes >> 20);
+    Some(AlarmCause::warning("disk_low", "disk", what, command_with_name("df -h", &place, "df -h")))
 }
 
 /// Counts clients refused for lack of file descriptors, and raises an alarm while there are any. Runs until `stop`.
@@ -118,10 +134,11 @@ pub(super) async fn monitor_clients(repeats: Arc<Repeats>, alarms: Arc<Board>, s
     }
 }
 
-/// Reports full queues that refuse messages, queues of unknown bridges, and failing rules, until `stop`.
+/// Reports large and full queues, queues of unknown bridges, and failing rules, until `stop`.
 pub(super) async fn monitor_queues(workers: Workers, alarms: Arc<Board>, stop: CancellationToken) {
     while tokio::time::timeout(POLL_INTERVAL, stop.cancelled()).await.is_err() {
-        let full = workers.full_queues().into_iter().map(full_queue_alarm).collect();
+        let full = workers.full_queues().into_iter().map(full_queue_alarm);
+        let full = full.chain(quota_alarm(&workers.queue_usage())).collect();
         alarms.report("full queues", full, Instant::now());
         alarms.report("rules", workers.rulebook().alarms(brokerd_base::time::wall_millis()), Instant::now());
         let alarm = |session: String| {
@@ -139,17 +156,37 @@ pub(super) async fn monitor_queues(workers: Workers, alarms: Arc<Board>, stop: C
     }
 }
 
+fn quota_alarm(usage: &QueueUsage) -> Option<AlarmCause> {
+    if usage.used <= usage.quota / 2 {
+        return None;
+    }
+    let largest = usage.large.first();
+    let whose = largest.map(|it| format!(", and the largest is that of `{}`", it.client_id)).unwrap_or_default();
+    let what = Description::new(
+        format!("queues use more than half of their space{whose}"),
+        "Get their clients or bridges to take the messages, or give the node more space. At its share of \
+         `persistence.queue_quota`, the largest queue refuses new messages.",
+    );
+    let what = what.field("used_mib", usage.used >> 20).field("quota_mib", usage.quota >> 20);
+    let show = |it: &LargeQueue| command_with_name("brokerctl sessions show", &it.client_id, "brokerctl top");
+    Some(AlarmCause::warning("queues_large", "queues", what, largest.map_or_else(|| "brokerctl top".to_owned(), show)))
+}
+
 fn full_queue_alarm(client: String) -> AlarmCause {
     if let Some(name) = client.strip_prefix("$bridge/") {
         let what = Description::new(
             format!("the queue of the bridge {name} is full, and publishers are refused"),
-            format!("Fix the target, or raise bridges.{name}.queue_bytes."),
+            format!(
+                "Fix the target, or give the queue more space: a larger disk, or bridges.{name}.queue_bytes if it is set. To go \
+                 on without the target and lose the oldest messages, set bridges.{name}.when_full = \"drop_oldest\"."
+            ),
         );
         return AlarmCause::critical("queue_full", name, what, "brokerctl bridges list");
     }
     let what = Description::new(
         format!("the queue of client `{client}` is full, and publishers are refused"),
-        "Check the client, or raise queue_bytes in its [[queue]].",
+        "Get the client to take its messages, or give the queue more space: a larger disk, or queue_bytes if it has a \
+         [[queue]]. If the client is gone for good, `brokerctl sessions delete` deletes its session with these messages.",
     );
     let next = command_with_name("brokerctl clients show", &client, "brokerctl clients list");
     AlarmCause::critical("queue_full", &client, what, next)

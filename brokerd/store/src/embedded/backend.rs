@@ -98,9 +98,9 @@ impl<E: Engine> Backend for Embedded<E> {
 
     fn stats(&self) -> BackendStats {
         BackendStats {
-            disk_bytes: 0,
             shared_messages: self.shared_messages.load(Relaxed),
             corrupt: self.corrupt.load(Relaxed),
+            ..BackendStats::default()
         }
     }
 }

@@ -10,7 +10,7 @@ use mqtt::MessageId;
 use parking_lot::{Mutex, RwLock};
 
 use super::disk::DiskSettings;
-use super::disk::size::DirectorySize;
+use super::disk::size::{DirectorySize, DiskUsage};
 use super::disk::space::DiskSpace;
 use super::drive::DiskEngine;
 use super::index::MemIndex;
@@ -48,7 +48,7 @@ impl ReopeningDisk {
         let space = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
         let outgoing = Arc::default();
         let store = RwLock::new(Some(open(settings, &space, &outgoing, false)?));
-        let size = DirectorySize::start(settings.directory.clone())
+        let size = DirectorySize::start(settings.directory.clone(), space.clone())
             .map_err(|error| StoreError::Open(settings.directory.display().to_string(), error.to_string()))?;
         Ok(Self { settings: settings.clone(), space, size, store, stats: Mutex::default(), outgoing })
     }
@@ -202,6 +202,7 @@ impl Backend for ReopeningDisk {
         if let Some(Some(store)) = self.store.try_read().as_deref() {
             *last = store.stats();
         }
-        BackendStats { disk_bytes: self.size.bytes(), ..*last }
+        let DiskUsage { disk_bytes, free_bytes } = self.size.usage();
+        BackendStats { disk_bytes, free_bytes, reserve_bytes: self.space.threshold(), ..*last }
     }
 }

@@ -99,7 +99,10 @@ impl<E: Engine> Embedded<E> {
             let queue = &mut found.entry(sid).or_default().queue;
             let at = queue.partition_point(|waiting| waiting.seq < seq);
             let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
-            queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
+            queue.insert(
+                at,
+                Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true, shared: None },
+            );
         }
         Ok(found)
     }
@@ -128,7 +131,15 @@ impl<E: Engine> Embedded<E> {
     fn read_header(&self, key: &[u8], value: &[u8]) -> Option<Waiting> {
         let header = format::entry_header(value).inspect_err(|_| self.report_corrupt(Table::Queue, key));
         let (qos, size, expires_at) = header.ok()?;
-        Some(Waiting { seq: keys::parse_row(key).1, qos, size, expires_at, packet_id: None, is_released: false })
+        Some(Waiting {
+            seq: keys::parse_row(key).1,
+            qos,
+            size,
+            expires_at,
+            packet_id: None,
+            is_released: false,
+            shared: format::shared_message_id(value),
+        })
     }
 
     /// Skips unreadable entries, which a fetch reports.

@@ -7,7 +7,7 @@ use mqtt::session::{EndCause, Granted};
 
 use super::session::{put_subscription, read_subscription};
 use super::{DecodeError, Reader, decode_id, encode_id, put_bytes, put_varint};
-use crate::{Drops, Membership, RetainedCursor, SessionDetails, SessionTimes};
+use crate::{Drops, FullQueueTimes, Membership, RetainedCursor, SessionDetails, SessionTimes};
 
 const END: u8 = 0;
 const RETAINED_CURSOR: u8 = 1;
@@ -21,6 +21,7 @@ const USER_STAMP: u8 = 8;
 const TENANT: u8 = 9;
 const TIMES: u8 = 10;
 const DROPS: u8 = 11;
+const FULL_QUEUE: u8 = 12;
 
 fn put(out: &mut Vec<u8>, tag: u8, numbers: &[u64]) {
     out.push(tag);
@@ -62,6 +63,9 @@ pub(super) fn write(details: &SessionDetails, out: &mut Vec<u8>) {
         drops.counts.iter().for_each(|count| put_varint(out, *count));
         put_bytes(out, drops.last_topic.as_bytes());
     }
+    if let Some(FullQueueTimes { full_since, waiting_since }) = details.full_queue {
+        put(out, FULL_QUEUE, &[full_since, waiting_since]);
+    }
     out.push(END);
 }
 
@@ -96,6 +100,10 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<SessionDetails, DecodeErro
                 details.times = Some(SessionTimes { created_at, connected_at, disconnected_at, end_cause });
             }
             DROPS => details.drops = Some(Box::new(read_drops(reader)?)),
+            FULL_QUEUE => {
+                details.full_queue =
+                    Some(FullQueueTimes { full_since: reader.varint()?, waiting_since: reader.varint()? })
+            }
             _ => return Err(DecodeError::Malformed),
         }
     }

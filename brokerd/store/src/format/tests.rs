@@ -147,9 +147,16 @@ fn the_bytes_of_version_3_do_not_change() {
     assert_eq!((decode_entry(&bytes), bytes), (Ok(entry), expected.concat()));
 
     let times = crate::SessionTimes { created_at: 1, connected_at: 2, disconnected_at: 3, end_cause: None };
-    let details = crate::SessionDetails { user_stamp: Some(7), times: Some(times), ..crate::SessionDetails::default() };
+    let full_queue = Some(crate::FullQueueTimes { full_since: 4, waiting_since: 5 });
+    let details = crate::SessionDetails {
+        user_stamp: Some(7),
+        times: Some(times),
+        full_queue,
+        ..crate::SessionDetails::default()
+    };
     let mut bytes = Vec::new();
     encode_session(&SessionRecord { ip: None, will: None, details, ..session() }, &mut bytes);
     let fields = b"\x03\x13\x04pump\x05\xff\xff\xff\xff\x0f\x90\x03\x01\x02\x0c\x02me\x01\x03a/+\x2d\x05\x06";
-    assert_eq!(bytes, [&fields[..], &[8, 7], &[10, 1, 2, 3, 0], &[0]].concat());
+    assert_eq!(bytes, [&fields[..], &[8, 7], &[10, 1, 2, 3, 0], &[12, 4, 5], &[0]].concat());
+    assert_eq!(decode_session(&bytes).unwrap().details.full_queue, full_queue);
 }

@@ -93,6 +93,7 @@ pub(super) fn upgrade(mut record: SessionRecord) -> SessionRecord {
         tenant: list("tenant").next_back().and_then(|(_, tenant)| filled(tenant)).map(Into::into),
         times: numbers("times").first_chunk().map(|numbers| to_times(*numbers, record.detached_at)),
         drops: to_drops(list("drops")).map(Box::new),
+        full_queue: None,
     };
     record
 }

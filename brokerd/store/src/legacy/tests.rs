@@ -144,6 +144,7 @@ fn all_details() -> SessionDetails {
         tenant: Some("ab".into()),
         times: Some(SessionTimes { created_at: CREATED_AT, connected_at, disconnected_at, end_cause }),
         drops: Some(Box::new(drops)),
+        full_queue: None,
     }
 }
 

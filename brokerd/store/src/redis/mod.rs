@@ -279,9 +279,9 @@ impl Backend for Server {
 
     fn stats(&self) -> BackendStats {
         BackendStats {
-            disk_bytes: 0,
             shared_messages: self.shared_messages.load(Relaxed),
             corrupt: self.corrupt.load(Relaxed),
+            ..BackendStats::default()
         }
     }
 }

@@ -172,7 +172,15 @@ impl Server {
         // As in the embedded stores, a flight record without an entry means that the client sent PUBREC.
         for (seq, (packet_id, _)) in sent.into_iter().filter(|(_, (_, is_released))| *is_released) {
             let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
-            head.queue.push(Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
+            head.queue.push(Waiting {
+                seq,
+                qos,
+                size: 0,
+                expires_at: None,
+                packet_id,
+                is_released: true,
+                shared: None,
+            });
         }
         head.queue.sort_unstable_by_key(|waiting| waiting.seq);
     }
@@ -248,7 +256,8 @@ fn decode_waiting_entry(member: &[u8], size: u64, sent: &mut HashMap<u64, (Packe
     let seq = u64::from_be_bytes(seq.try_into().ok()?);
     let (qos, named, expires_at) = format::entry_header(entry).ok()?;
     let inline = || u32::try_from(size.saturating_sub(8)).unwrap_or(u32::MAX);
-    let size = if format::shared_message_id(entry).is_some() { named } else { inline() };
+    let shared = format::shared_message_id(entry);
+    let size = if shared.is_some() { named } else { inline() };
     let packet_id = sent.remove(&seq).map(|(id, _)| id);
-    Some(Waiting { seq, qos, size, expires_at, packet_id, is_released: false })
+    Some(Waiting { seq, qos, size, expires_at, packet_id, is_released: false, shared })
 }

@@ -99,9 +99,9 @@ impl<S: Server> Backend for SqlBackend<S> {
 
     fn stats(&self) -> BackendStats {
         BackendStats {
-            disk_bytes: 0,
             shared_messages: self.shared_messages.load(Relaxed),
             corrupt: self.corrupt.load(Relaxed),
+            ..BackendStats::default()
         }
     }
 }

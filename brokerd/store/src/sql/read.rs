@@ -26,7 +26,7 @@ const SELECT_SESSIONS: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.bod
 const SELECT_EXPIRED: &str = "SELECT s.sid, s.client_id, s.epoch, s.node, r.body FROM brokerd_record r \
     JOIN brokerd_session s ON s.sid = r.sid WHERE r.ends_at <= ? ORDER BY r.ends_at LIMIT ?";
 const SELECT_WAITING: &str =
-    "SELECT sid, seq, qos, size, expires_at FROM brokerd_queue WHERE sid BETWEEN ? AND ? ORDER BY sid, seq";
+    "SELECT sid, seq, qos, size, expires_at, mid FROM brokerd_queue WHERE sid BETWEEN ? AND ? ORDER BY sid, seq";
 const SELECT_IN_FLIGHT: &str = "SELECT sid, seq, packet_id, released FROM brokerd_flight WHERE sid BETWEEN ? AND ?";
 const SELECT_RECEIVED: &str =
     "SELECT sid, packet_id FROM brokerd_received WHERE sid BETWEEN ? AND ? ORDER BY sid, packet_id";
@@ -138,7 +138,9 @@ impl<S: Server> SqlBackend<S> {
             let packet_id = sent.remove(&(sid, seq)).map(|(id, _)| id);
             let Some(qos) = Qos::from_bits(row.int(2) as u8) else { continue };
             let size = u32::try_from(row.int(3)).unwrap_or(u32::MAX);
-            let waiting = Waiting { seq, qos, size, expires_at: row.maybe_int(4), packet_id, is_released: false };
+            let shared = row.bytes(5).and_then(|id| format::decode_id(&mut format::Reader::new(id)).ok());
+            let waiting =
+                Waiting { seq, qos, size, expires_at: row.maybe_int(4), packet_id, is_released: false, shared };
             found.entry(sid).or_default().0.push(waiting);
         }
         // The remaining deliveries in flight have no message. Without a PUBREC from the client, they cannot be sent
@@ -147,7 +149,10 @@ impl<S: Server> SqlBackend<S> {
             let queue = &mut found.entry(sid).or_default().0;
             let at = queue.partition_point(|waiting| waiting.seq < seq);
             let (qos, packet_id) = (Qos::ExactlyOnce, Some(packet_id));
-            queue.insert(at, Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true });
+            queue.insert(
+                at,
+                Waiting { seq, qos, size: 0, expires_at: None, packet_id, is_released: true, shared: None },
+            );
         }
         for row in take_rows(&mut replies, 2) {
             found.entry(Sid(row.int(0))).or_default().1.extend(packet_id(row.int(1)));

@@ -162,6 +162,13 @@ pub(crate) fn metrics_page() -> String {
     for (name, help) in brokerd_node::broker::history_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");
     }
+    page.push_str(
+        "\n## Large queues\n\nThe `name` label contains the client id. A node shows its ten largest queues, from 1,000 messages \
+         or 1 MiB on.\n\n| in Prometheus | what it shows |\n|---|---|\n",
+    );
+    for (name, help) in brokerd_node::broker::queue_metrics() {
+        let _ = writeln!(page, "| `{name}` | {help} |");
+    }
     page.push_str("\n## Rules\n\nThe `name` label contains the id of the rule.\n\n| in Prometheus | what it counts |\n|---|---|\n");
     for (name, help) in brokerd_node::broker::rule_metrics() {
         let _ = writeln!(page, "| `{name}` | {help} |");

@@ -38,7 +38,12 @@ impl Volume {
     }
 
     fn options(&self) -> NodeOptions {
-        disk_options().set("node.data_dir", &self.path.join("data").display().to_string())
+        self.holding(disk_options())
+    }
+
+    /// The quota would keep the queues from filling the disk.
+    fn holding(&self, node: NodeOptions) -> NodeOptions {
+        node.set("node.data_dir", &self.path.join("data").display().to_string()).set("persistence.queue_quota", "1TiB")
     }
 }
 
@@ -361,7 +366,7 @@ pub(super) async fn cluster_on(
         let number: usize = node.name[1..].parse().expect("n1, n2, ...");
         let node = adjust(node.set("persistence.backend", "disk"));
         match volumes.get(number - 1) {
-            Some(volume) => node.set("node.data_dir", &volume.path.join("data").display().to_string()),
+            Some(volume) => volume.holding(node),
             None => node,
         }
     })

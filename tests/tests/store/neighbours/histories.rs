@@ -203,7 +203,7 @@ async fn history_gives_way_during_a_burst_into_redis() {
     let server = StoreServer::start(Backend::Redis);
     server.limit_redis_memory(24 << 20);
     let options = with_history(server.options(NodeOptions::single("n1")), "pictures");
-    let node = Node::start(options.set("persistence.queue_bytes", "64MiB")).await;
+    let node = Node::start(options.set("persistence.queue_quota", "64MiB")).await;
     wait_for(&node, "the history runs", |it| it["node"].is_string()).await;
     add_sleeper(&node, "valve", "valve").await;
     let mut camera = connect(&node, "camera").await;

@@ -77,6 +77,10 @@ pub(crate) fn to_record(
         tenant: entry.identity.has_unstored_tenant().then(|| entry.identity.tenant().into()),
         times: history.and_then(|it| it.times(entry.conn.is_some(), detached_at)),
         drops: history.and_then(|it| it.drops()).map(|drops| Box::new(drops.clone())),
+        full_queue: entry.session.full_queue().map(|full| store::FullQueueTimes {
+            full_since: clock.to_wall(full.since),
+            waiting_since: clock.to_wall(entry.session.waiting_since().unwrap_or(clock.now)),
+        }),
         ..SessionDetails::default()
     };
     SessionRecord {

@@ -26,6 +26,7 @@ use crate::worker::shard::restore::RestoredSession;
 pub(crate) enum Command {
     /// The external sources of permissions have answered.
     AuthzAnswered(QueryPurpose, QueryResults),
+    DisconnectOutgrown(SessionHandle),
     StartReviews,
     RetryReviews,
     /// Decides about publications that wait for a permission.

@@ -25,6 +25,8 @@ pub struct BridgeQueue {
     pub waiting: u64,
     /// The size of those that are not in flight.
     pub bytes: u64,
+    /// The size at which the queue is full now.
+    pub limit: u64,
     /// Messages that expired, or did not fit into the queue.
     pub dropped: u64,
     /// Whether retained messages are still to be queued.
@@ -42,12 +44,20 @@ impl Workers {
     }
 
     pub async fn bridge_queue(&self, session: &str) -> Option<BridgeQueue> {
-        let count = |entry: &Entry, _: &Shared| {
+        let count = |shard: &mut Shard, slot: Slot| {
+            let entry = shard.sessions().at(slot)?;
             let (in_flight, _, queued, bytes) = entry.session.depths();
+            let limit = crate::worker::shard::queue_space::bridge_limit(shard, entry) as u64;
             let (dropped, is_replaying) = (entry.history.dropped(), !entry.replays.is_empty());
-            BridgeQueue { waiting: (in_flight + queued) as u64, bytes: bytes as u64, dropped, is_replaying }
+            Some(BridgeQueue {
+                waiting: (in_flight + queued) as u64,
+                bytes: bytes as u64,
+                limit,
+                dropped,
+                is_replaying,
+            })
         };
-        self.with_entry(session, count).await
+        self.with_session(session, count).await.flatten()
     }
 
     /// When the first waiting message entered the queue, in milliseconds since 1970. May read from the store.

@@ -17,6 +17,9 @@ use crate::worker::workers::{Cursor, Page, Workers};
 
 pub(crate) const SESSIONS_PER_TURN: usize = 4096;
 
+/// Many equal queues become full together, and each would be an alarm.
+const MAX_NAMED_QUEUES: usize = 64;
+
 impl Workers {
     pub async fn clients(&self, from: Option<Cursor>, limit: usize) -> Page<ClientView> {
         self.client_page(from, limit, |entry, shared, rows| rows.push(client_view(entry, shared))).await
@@ -170,10 +173,10 @@ impl Workers {
         found
     }
 
-    /// The client ids of full queues that refuse messages.
+    /// The client ids of some full queues that refuse messages, bridges first.
     #[must_use]
     pub fn full_queues(&self) -> Vec<String> {
-        self.queue_problems.full.lock().iter().cloned().collect()
+        self.queue_problems.full.lock().iter().take(MAX_NAMED_QUEUES).cloned().collect()
     }
 
     /// The client ids and exclusive filters that this node owns. `cursor` is a [`Cursor`] as one number.

@@ -1,11 +1,24 @@
 //! Counts the messages that this node holds for clients. A worker visits a limited number of sessions per turn.
 
 use crate::worker::manage::view::QueueTotals;
+use crate::worker::parts::queue_space::QueueUsage;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::shared::Shared;
 use crate::worker::workers::Workers;
 
 impl Workers {
+    /// What the queues of persistent sessions and bridges take of their quota. Visits no session.
+    #[must_use]
+    pub fn queue_usage(&self) -> QueueUsage {
+        self.queue_space.usage()
+    }
+
+    /// The value of `node.max_memory` that is in force; 0 is no limit.
+    #[must_use]
+    pub fn max_memory(&self) -> u64 {
+        self.queue_space.max_memory.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Adds up all sessions, so do not call this for each request.
     pub async fn held(&self) -> QueueTotals {
         let row = |entry: &Entry, _: &Shared, rows: &mut Vec<_>| {

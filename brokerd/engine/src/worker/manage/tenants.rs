@@ -9,7 +9,6 @@ use std::time::Duration;
 use brokerd_access::auth::Identity;
 use brokerd_base::registry::delayed_message_origin;
 use brokerd_config as config;
-use mqtt::Message;
 use platform::hash::HashMap;
 use store::SessionRecord;
 use tokio::time::Instant;
@@ -48,11 +47,10 @@ fn count_page(shard: &Shard, place: u32, live_origins: &[u64], counts: &mut Coun
     }
     shard.sessions().visit_page(place, PAGE_SIZE, |_, entry: &Entry| {
         if !entry.is_departing {
-            let (messages, size) = entry.session.held();
             // A session from before the mountpoints may collect the messages of other tenants.
             let is_outdated = entry.identity.mountpoint().is_none()
                 && shard.policy().listeners().mount_all_clients_of(entry.identity.tenant());
-            let bytes = if is_outdated { 0 } else { (size + messages * Message::OVERHEAD) as u64 };
+            let bytes = if is_outdated { 0 } else { entry.session.occupied_bytes() as u64 };
             add(counts, entry.identity.tenant(), Holdings { sessions: 1, bytes });
         }
     })

@@ -20,6 +20,8 @@ use crate::worker::sessions::timers::Timers;
 const SLOW_CHECK_INTERVAL: u64 = 10_000;
 /// Publications between two checks that show a burst. The packet identifiers limit how often a client can do that.
 const MIN_BURST_PROGRESS: usize = 250;
+/// A few huge messages are no backlog.
+const MIN_DEEP_MESSAGES: usize = 8;
 
 /// The sessions of all workers for which publishers wait, by worker and slot.
 #[derive(Default)]
@@ -55,6 +57,14 @@ impl QueueState {
 
     pub(crate) const fn is_filled_to_quarters(self, quarters: usize, limits: &QueueLimits) -> bool {
         self.messages * 4 >= limits.depth * quarters || self.bytes * 4 >= limits.bytes * quarters
+    }
+
+    /// Whether it is the backlog of an outage. Publishers would wait for hours until the client has caught up.
+    fn is_deep(self, limits: &QueueLimits) -> bool {
+        limits.sharing.is_some_and(|sharing| {
+            sharing.lifts_depth && self.messages > limits.depth * 2
+                || sharing.lifts_bytes && self.messages > MIN_DEEP_MESSAGES && self.bytes > limits.bytes * 2
+        })
     }
 
     /// `delivered` plus half of the waiting messages: at least 1, and at most a quarter of the limit.
@@ -183,7 +193,7 @@ impl Backpressure {
     ) -> Option<FlowChange> {
         let key = (self.worker, session.slot);
         match self.backlogs.get(&session.slot) {
-            None if queue.is_filled_to_quarters(2, limits) && wait > 0 => {
+            None if queue.is_filled_to_quarters(2, limits) && wait > 0 && !queue.is_deep(limits) => {
                 let (check_at, goal) = (now.after_millis(wait), queue.required_deliveries(limits));
                 self.backlogs.insert(
                     key.1,
@@ -250,6 +260,10 @@ impl Backpressure {
     fn release_publishers(&self, slot: Slot) -> WaitingPublishers {
         let waiting = self.all.sessions.lock().remove(&(self.worker, slot));
         waiting.inspect(|_| _ = self.all.count.fetch_sub(1, Ordering::Relaxed)).unwrap_or_default()
+    }
+
+    pub(crate) fn has_refusing(&self) -> bool {
+        !self.refusing.is_empty()
     }
 
     pub(crate) fn is_refusing(&self, slot: Slot) -> bool {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use brokerd_access::auth::Identity;
 use brokerd_config::{Config, DEFAULT_BRIDGE_QUEUE};
-use mqtt::session::{Capabilities, QueueLimits, SessionLimits, WhenFull};
+use mqtt::session::{AtShare, Capabilities, QueueLimits, SessionLimits, Sharing, WhenFull};
 use parking_lot::Mutex;
 use store::successor_id;
 
@@ -44,20 +44,22 @@ pub(crate) struct QueueProblems {
 
 impl CustomQueues {
     pub(crate) fn new(config: &Config, of_clients: &SessionLimits, problems: Arc<QueueProblems>) -> Self {
-        // Messages that were accepted before all workers and nodes know that the queue is full.
-        let under_way = config.mqtt.max_partial_bytes.saturating_add(config.node.worker_queue);
-        let limits = |bytes: usize, refuses: bool| {
+        let limits = |chosen: Option<usize>, refuses: bool, at_share: AtShare| {
+            let bytes = chosen.unwrap_or(DEFAULT_BRIDGE_QUEUE);
+            let at_share = if refuses { AtShare::Refuse } else { at_share };
+            let sharing = Sharing { lifts_depth: false, lifts_bytes: chosen.is_none(), watched_bytes: 0, at_share };
             let queue = QueueLimits {
                 depth: usize::MAX,
                 bytes,
-                flowing_bytes: if refuses { bytes.saturating_add(under_way) } else { bytes },
+                flowing_bytes: if refuses { bytes.saturating_add(super::under_way(config)) } else { bytes },
                 when_full: if refuses { WhenFull::Refuse } else { WhenFull::DropOldest },
+                sharing: of_clients.queue.sharing.and(Some(sharing)),
                 ..of_clients.queue.clone()
             };
             SessionLimits { queue, ..of_clients.clone() }
         };
-        let of_bridge = |bytes: usize, refuses: bool| {
-            let SessionLimits { queue, capabilities, .. } = limits(bytes, refuses);
+        let of_bridge = |bytes: Option<usize>, refuses: bool| {
+            let SessionLimits { queue, capabilities, .. } = limits(bytes, refuses, AtShare::Drop);
             let queue = QueueLimits { qos0: true, slow_qos0: true, ..queue };
             let capabilities = Capabilities { subscription_ids: true, ..capabilities };
             // Databases and HTTP servers accept any text, and a bridge to a broker reports what that broker refuses.
@@ -67,11 +69,14 @@ impl CustomQueues {
         let events = brokerd_config::Bridge::of_events(config.mqtt.presence);
         let bridges = config.bridges.iter().chain([&events]);
         let bridges = bridges.map(|bridge| (bridge.session(), of_bridge(bridge.queue_bytes, bridge.refuses)));
-        let mut unknown = of_bridge(DEFAULT_BRIDGE_QUEUE, false);
+        let mut unknown = of_bridge(None, false);
+        unknown.queue.sharing = None; // dead letters and histories limit themselves
         unknown.queue.when_full = WhenFull::DropNewest; // its section may have allowed a longer queue
         let mut all: Vec<_> = std::iter::once((String::new(), unknown)).chain(bridges).collect();
         let bridges = all.len();
-        all.extend(config.queues.iter().map(|own| (own.client_id.clone(), limits(own.queue_bytes, own.refuses))));
+        for own in &config.queues {
+            all.push((own.client_id.clone(), limits(Some(own.queue_bytes), own.refuses, AtShare::RefuseThenDrop)));
+        }
         Self { limits: all, bridges, problems }
     }
 

@@ -10,9 +10,16 @@ use std::time::Duration;
 use brokerd_config as config;
 use brokerd_config::Config;
 use mqtt::codec::Limits;
-use mqtt::session::{Capabilities, Priorities, QueueLimits, ServerLimits, Session, SessionLimits, WhenFull};
+use mqtt::session::{
+    AtShare, Capabilities, Priorities, QueueLimits, ServerLimits, Session, SessionLimits, Sharing, WhenFull,
+};
 
 use crate::worker::settings::custom_queues::{CustomQueues, QueueProblems};
+
+/// Without a limit of the user, publishers wait for a connected client at half of these. They also limit the messages at
+/// QoS 0, and the size of a clean session's queue.
+pub(crate) const DEFAULT_QUEUE_DEPTH: usize = 1000;
+pub(crate) const DEFAULT_QUEUE_BYTES: usize = 8 << 20;
 
 /// The messages in one read of a queue.
 pub(crate) const PAGE_SIZE: usize = 256;
@@ -33,23 +40,30 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         shared: mqtt.shared_subscription,
         exclusive: mqtt.exclusive_subscription,
     };
+    let queue_bytes = persistence.queue_bytes.unwrap_or(DEFAULT_QUEUE_BYTES);
     let session = SessionLimits {
         queue: QueueLimits {
-            depth: persistence.queue_depth,
-            bytes: persistence.queue_bytes,
+            depth: persistence.queue_depth.unwrap_or(DEFAULT_QUEUE_DEPTH),
+            bytes: queue_bytes,
             // Allows for as many bytes as can be in transit at a time.
             flowing_bytes: match persistence.queue_wait.is_zero() {
                 true => 0,
-                false => persistence.queue_bytes.saturating_add(mqtt.max_partial_bytes),
+                false => queue_bytes.saturating_add(mqtt.max_partial_bytes),
             },
             when_full: match persistence.when_full {
-                config::WhenFull::DropOldest => WhenFull::DropOldest,
-                config::WhenFull::DropNewest => WhenFull::DropNewest,
+                None | Some(config::WhenFull::DropOldest) => WhenFull::DropOldest,
+                Some(config::WhenFull::DropNewest) => WhenFull::DropNewest,
             },
             qos0: persistence.queue_qos0,
             slow_qos0: true,
             priorities: priorities(config),
             page: page_size(config),
+            sharing: (page_size(config) > 0).then(|| Sharing {
+                lifts_depth: persistence.queue_depth.is_none(),
+                lifts_bytes: persistence.queue_bytes.is_none(),
+                watched_bytes: 0,
+                at_share: if persistence.when_full.is_some() { AtShare::Drop } else { AtShare::RefuseThenDrop },
+            }),
         },
         write_buffer: mqtt.write_buffer,
         max_subscriptions: mqtt.max_subscriptions,
@@ -93,6 +107,9 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
         adoption_wait: u64::try_from((config.cluster.down_after + ADOPTION_TIME).as_millis()).unwrap_or(u64::MAX),
         max_offline_sessions: persistence.max_offline_sessions,
         queue_wait: u64::try_from(persistence.queue_wait.as_millis()).unwrap_or(u64::MAX),
+        queue_quota: persistence.queue_quota,
+        abandoned_after: u64::try_from(persistence.abandoned_after.as_millis()).unwrap_or(u64::MAX),
+        under_way: under_way(config),
         commit_delay: persistence.commit_delay,
         write_delay: match persistence.commit {
             config::Commit::None => 0, // publishers wait for no store, so a delay would only widen the loss
@@ -108,6 +125,11 @@ pub(crate) fn settings(config: &Config, queue_troubles: Arc<QueueProblems>) -> S
             .flat_map(|bridge| bridge.topics.iter().map(|line| line.here.filter.clone()))
             .collect(),
     }
+}
+
+/// The bytes that may be accepted before all workers and nodes know that a queue is full.
+const fn under_way(config: &Config) -> usize {
+    config.mqtt.max_partial_bytes.saturating_add(config.node.worker_queue)
 }
 
 /// Priorities need the topics of all messages. So does a cluster without a view, which repairs the order of a moved queue.
@@ -150,6 +172,10 @@ pub(crate) struct Settings {
     pub(crate) max_offline_sessions: usize,
     /// How many milliseconds publishers wait for a slow consumer.
     pub(crate) queue_wait: u64,
+    pub(crate) queue_quota: Option<u64>,
+    /// In milliseconds.
+    pub(crate) abandoned_after: u64,
+    pub(crate) under_way: usize,
     /// How many milliseconds a batch waits for the PUBACKs of its messages while writes are fast.
     pub(crate) write_delay: u64,
     pub(crate) commit_delay: std::time::Duration,

@@ -1,5 +1,5 @@
-//! Applies backpressure: slow consumers delay their publishers, and full queues with `when_full = "refuse"` refuse
-//! messages. The index has the filters of full queues, so that every node refuses a message before anybody gets it.
+//! Applies backpressure: slow consumers delay their publishers, and full queues refuse messages.
+//! The index has the filters of full queues, so that every node refuses a message before anybody gets it.
 
 use std::sync::Arc;
 
@@ -8,9 +8,11 @@ use brokerd_base::router::{Mailboxes, Matches, Outcome, PeerSet, Subscriber, Tic
 use mqtt::session::Granted;
 use mqtt::{Qos, topic};
 
+use crate::worker::mailbox::command::Task;
 use crate::worker::parts::backpressure::{FlowChange, QueueState};
+use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, queue_shares};
+use crate::worker::shard::{Shard, queue_shares, queue_space};
 
 impl Shard {
     /// Returns the receivers for which the publisher must wait, by worker and slot.
@@ -41,21 +43,33 @@ impl Shard {
             self.turn.dropping_client = self.sessions.handle(slot).or(self.turn.dropping_client);
             let lost = all_lost - std::mem::replace(&mut self.turn.reported_drops, all_lost);
             self.log().lost_messages(slot, lost);
+            queue_space::record_overflow(self, slot);
+        }
+        if std::mem::take(&mut self.out.has_outgrown) {
+            queue_space::schedule_disconnect(self, slot);
         }
         self.update_member(slot);
         self.read_ahead(slot);
-        let Some(entry) = self.sessions.at(slot) else { return };
-        if entry.queue_limits_index() != 0 {
-            return self.check_custom_queue(slot);
+        if self.sessions.at(slot).is_some_and(|entry| queue_space::needs_check(self, entry)) {
+            queue_space::check(self, slot);
         }
-        if entry.conn.is_none() {
-            return;
-        }
+        let is_awaited = |entry: &&Entry| entry.queue_limits_index() == 0 && entry.conn.is_some();
+        let Some(entry) = self.sessions.at(slot).filter(is_awaited) else { return };
         let (queue, limits, wait) = (QueueState::new(entry), &self.limits.queue, self.shared.settings.queue_wait);
         if let Some(change) = self.backpressure.update(entry.handle(slot), queue, limits, wait, self.turn.now) {
             self.apply_flow_change(slot, change);
         } else if entry.session.owes_too_many() && !self.indexing.is_busy_with(entry.handle(slot)) {
             self.resume_reading(slot); // publishers may have begun to wait for its acknowledgements
+        }
+    }
+
+    /// Starts reading if a connected client is about to run out of loaded messages.
+    fn read_ahead(&mut self, slot: Slot) {
+        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) else { return };
+        let (session, limits) = (entry.handle(slot), self.shared.settings.limits_of(&entry.session));
+        if !self.paging.is_reading(session) && entry.session.next_page(limits).is_some() {
+            self.paging.reader(session).has_task = true;
+            self.shared.mailboxes.get(self.worker).spawn(Task::LoadPages(session));
         }
     }
 
@@ -100,30 +114,16 @@ impl Shard {
         }
     }
 
-    /// Checks a queue with its own limits after a step that changed it. It accepts messages again when an eighth of it is
-    /// free, because each change reaches all nodes.
-    pub(super) fn check_custom_queue(&mut self, slot: Slot) {
-        let Some(entry) = self.sessions.at(slot) else { return };
-        let (limits, bytes) = (
-            &self.shared.settings.custom_queues.limits_for_tag(entry.queue_limits_index()).queue,
-            entry.session.depths().3,
-        );
-        let is_full = self.backpressure.is_refusing(slot);
-        if is_full && bytes < limits.bytes - limits.bytes / 8 {
-            self.end_refusing(slot);
-        } else if !is_full && limits.refuses(bytes) {
-            self.begin_refusing(slot);
-        }
-    }
-
     #[cold]
-    fn begin_refusing(&mut self, slot: Slot) {
-        let Some(entry) = self.sessions.at(slot) else { return };
-        // Other members get the messages of a shared subscription. QoS 0 is dropped and counted.
-        let is_refused = |one: &&Granted| !one.is_shared() && one.options.qos != Qos::AtMostOnce;
+    pub(super) fn begin_refusing(&mut self, slot: Slot, refuses_jobs: bool) {
+        let Some(entry) = self.sessions.at(slot).filter(|_| !self.backpressure.is_refusing(slot)) else { return };
+        // QoS 0 is dropped and counted.
+        let is_refused = |one: &&Granted| (refuses_jobs || !one.is_shared()) && one.options.qos != Qos::AtMostOnce;
         let filters = entry.session.subscriptions().filter(is_refused);
         let filters = filters.map(|one| full_queue_filter(one.plain())).filter(|filter| topic::valid_filter(filter));
-        let filters: Vec<Arc<str>> = filters.map(Into::into).collect();
+        let mut filters: Vec<Arc<str>> = filters.map(Into::into).collect();
+        filters.sort_unstable();
+        filters.dedup(); // groups can have the same filter
         for filter in &filters {
             let subscriber = Subscriber {
                 session: slot.0,

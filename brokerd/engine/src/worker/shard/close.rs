@@ -12,8 +12,10 @@ use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
-use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, ended_members, handover, refusals, sources, sys_events, will_rows, wills};
+use crate::worker::sessions::table::{SessionHandle, Slot};
+use crate::worker::shard::{
+    Shard, ended_members, handover, queue_space, refusals, sources, sys_events, will_rows, wills,
+};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -23,6 +25,18 @@ const MIN_BYTES_PER_SEC: u64 = 128;
 pub(super) const CLAIM_GRACE: u64 = 100;
 
 impl Shard {
+    /// A clean session cannot keep a backlog. Its client learns of the loss, instead of missing some messages.
+    pub(super) fn disconnect_outgrown(&mut self, session: SessionHandle) {
+        self.begin_turn();
+        self.queue_space.outgrown.remove(&session);
+        if let Some((bytes, limit)) = self.sessions.get(session).and_then(|entry| queue_space::outgrown(self, entry)) {
+            let why =
+                format!("{bytes} bytes wait for its clean session, which may have {limit}: use a persistent session");
+            self.log().closed(session.slot, &why);
+            self.disconnect(session.slot, ReasonCode::QuotaExceeded);
+        }
+    }
+
     /// Closes a connection. MQTT 5 clients get a DISCONNECT with the reason. Flushes the buffer once without waiting,
     /// because a client that does not read could otherwise keep its connection forever.
     pub(super) fn close(&mut self, slot: Slot, closing: Closing) {

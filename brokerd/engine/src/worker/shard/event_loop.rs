@@ -1,5 +1,6 @@
 //! One round of a worker: it reads ready sockets, runs due timers, and sends all output. Also handles mail.
 
+use super::queue_space;
 use std::time::Duration;
 
 use brokerd_base::metrics::Counter;
@@ -151,6 +152,10 @@ impl Shard {
 
     pub(super) fn sweep(&mut self) {
         let next = self.sweep_from(self.wakeup.sweep.1, SWEEP_BATCH);
+        if next == 0 {
+            queue_space::end_round(self);
+        }
+        queue_space::measure(self);
         self.wakeup.sweep = (self.turn.now.after_millis(SWEEP_INTERVAL), next);
         refusals::announce_next_sessions(self);
         self.report_offline_sessions();
@@ -192,6 +197,9 @@ impl Shard {
                 self.update_member(Slot(slot));
                 self.stop_holding_bodies(Slot(slot));
                 self.recount_soon(Slot(slot));
+            }
+            if self.sessions.at(Slot(slot)).is_some_and(|entry| !entry.session.is_at_rest()) {
+                queue_space::count(self, Slot(slot));
             }
             looked += 1 + queued + superseded::retire_if_unreachable(self, Slot(slot));
             slot += 1;
@@ -252,6 +260,7 @@ impl Shard {
                 }
                 self.start_reviews();
             }
+            Command::DisconnectOutgrown(session) => self.disconnect_outgrown(session),
             Command::CheckPending => self.check_pending_authz(),
             Command::RetryPending => {
                 self.authorizer.pending().on_retry_timer();

@@ -46,6 +46,7 @@ pub(crate) mod pipeline;
 pub(crate) mod publish;
 pub(crate) mod purge;
 pub(crate) mod queue_shares;
+pub(crate) mod queue_space;
 pub(crate) mod read;
 pub(crate) mod reassign;
 pub(crate) mod redistribute;
@@ -110,6 +111,7 @@ use crate::worker::parts::outbox::uncommitted::UncommittedRows;
 use crate::worker::parts::paging::Paging;
 use crate::worker::parts::presence::PresenceEvents;
 use crate::worker::parts::queue_shares::QueueShares;
+use crate::worker::parts::queue_space::QueueSpace;
 use crate::worker::parts::refused_filters::RefusedFilters;
 use crate::worker::parts::rule_runner::RuleRunner;
 use crate::worker::parts::sent_wills::SentWills;
@@ -175,6 +177,7 @@ pub(crate) struct Shard {
     outbox: Outbox,
     uncommitted_rows: UncommittedRows,
     paging: Paging,
+    queue_space: QueueSpace,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
     recovered: RecoveredState,
@@ -229,6 +232,7 @@ impl Shard {
             outbox: Outbox::new(shared.origin, worker),
             uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),
             paging: Paging::default(),
+            queue_space: QueueSpace::default(),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),
             recovered: RecoveredState::default(),
@@ -245,6 +249,7 @@ impl Shard {
             shared,
         };
         shard.reload_rules();
+        queue_space::measure(&mut shard);
         shard
     }
 

@@ -1,5 +1,7 @@
 //! The steps of a worker for operators and bridges: new settings, redirects, deletions and imports.
 
+use super::queue_space;
+use mqtt::session::{FullQueue, FullState};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -48,6 +50,7 @@ impl Shard {
         let slow_qos0 = self.limits.queue.slow_qos0; // off under memory pressure
         self.limits = new.settings.session.clone();
         self.limits.queue.slow_qos0 = slow_qos0;
+        queue_space::update_limits(self);
         self.configure_events();
         self.intake.partials.lock().max_bytes = new.settings.max_partial_bytes / new.mailboxes.iter().len();
         // The tags are indexes into the table, so they must change in the same step as the table.
@@ -70,14 +73,13 @@ impl Shard {
         queue_shares::close_account(self, slot);
         let (Some(entry), queues) = (self.sessions.at_mut(slot), &self.shared.settings.custom_queues) else { return };
         entry.session.tag = queues.tag_for(entry.session.client_id(), &entry.identity);
-        if entry.queue_limits_index() == 0 {
-            return self.end_refusing(slot);
+        // The limit may have grown by less than the eighth that ends a refusal.
+        let relieved = |full| FullQueue { state: FullState::Relieved(self.turn.now), ..full };
+        entry.session.set_full_queue(entry.session.full_queue().map(relieved));
+        if entry.queue_limits_index() != 0 {
+            self.end_backlog(slot); // no publisher waits for a client with its own queue
         }
-        if !queues.limits_for_tag(entry.queue_limits_index()).queue.refuses(entry.session.depths().3) {
-            self.end_refusing(slot);
-        }
-        self.end_backlog(slot); // no publisher waits for a client with its own queue
-        self.check_custom_queue(slot);
+        queue_space::check(self, slot);
     }
 
     pub(crate) fn reload_listeners(&mut self, place: u32) -> (Option<u32>, u64) {
@@ -235,6 +237,7 @@ impl Shard {
             // Each of the two queues was within its limits, and the client could not take messages meanwhile.
             let mut limits = limits.clone();
             (limits.queue.depth, limits.queue.bytes, limits.queue.flowing_bytes) = (usize::MAX, usize::MAX, 0);
+            limits.queue.sharing = None;
             deliveries.iter().for_each(|delivery| session.deliver(delivery, &limits, now, out));
             out.fills = true;
         });

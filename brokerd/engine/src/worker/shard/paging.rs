@@ -37,16 +37,6 @@ impl Shard {
         Some(PageRequest { session, sid: entry.sid()?, first, last: entry.session.last_seq(), is_committed: false })
     }
 
-    /// Starts reading if a connected client is about to run out of loaded messages.
-    pub(super) fn read_ahead(&mut self, slot: Slot) {
-        let Some(entry) = self.sessions.at(slot).filter(|entry| entry.sid().is_some()) else { return };
-        let (session, limits) = (entry.handle(slot), self.shared.settings.limits_of(&entry.session));
-        if !self.paging.is_reading(session) && entry.session.next_page(limits).is_some() {
-            self.paging.reader(session).has_task = true;
-            self.shared.mailboxes.get(self.worker).spawn(Task::LoadPages(session));
-        }
-    }
-
     /// The next read for a connected client. Its task ends with `None`.
     pub(crate) fn next_page(&mut self, session: SessionHandle) -> Option<PageRequest> {
         let entry = self.sessions.get(session).filter(|entry| entry.conn.is_some())?;

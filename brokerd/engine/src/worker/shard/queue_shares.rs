@@ -66,7 +66,10 @@ pub(super) fn deliver(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
 fn queue_state(shard: &Shard, slot: Slot) -> Option<(QueueLimits, usize)> {
     let entry = shard.sessions.at(slot)?;
     let limits = shard.shared.settings.custom_queues.limits_for_tag(entry.queue_limits_index());
-    Some((limits.queue.clone(), entry.session.depths().3))
+    Some((
+        QueueLimits { bytes: super::queue_space::bridge_limit(shard, entry), ..limits.queue.clone() },
+        entry.session.depths().3,
+    ))
 }
 
 fn open_account(shard: &mut Shard, slot: Slot) {

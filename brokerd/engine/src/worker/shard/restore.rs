@@ -2,6 +2,7 @@
 
 use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_will;
+use mqtt::session::{FullQueue, FullState};
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -94,15 +95,25 @@ impl Shard {
         let (has_will, has_messages) = (record.will.is_some(), !head.queue.is_empty());
         let unsent_jobs = records::unsent_jobs(&record, &head.queue);
         let (identity, mut kept, mut details) = records::from_record(record, clock);
-        // An MQTT 3 client cannot choose its expiry. A session that was stored with a shorter default gets today's.
-        if kept.version != Version::V5 && kept.expiry > 0 {
+        // An MQTT 3 client cannot choose its expiry. A session that was stored with a shorter default gets today's, unless
+        // it has overflowed.
+        if kept.version != Version::V5 && kept.expiry > 0 && details.full_queue.is_none() {
             kept.expiry = kept.expiry.max(self.shared.settings.server.session_expiry);
         }
         details.unsent_jobs = unsent_jobs;
         let gap_marks = std::mem::take(&mut details.gap_marks);
-        let messages = head.queue.into_iter().map(|waiting| records::to_message_meta(waiting, clock));
+        let messages = head.queue.iter().map(|waiting| records::to_message_meta(*waiting, clock));
         let mut session = Session::restore(client_id, kept, head.received, messages, clock.now);
         head.tail.iter().for_each(|tail| session.append_uncounted(tail));
+        session.restore_holders(|seq| {
+            let id = head.queue.get(head.queue.binary_search_by_key(&seq, |it| it.seq).ok()?)?.shared?;
+            Some(self.queue_space.restored_holders.entry(id).or_default().clone())
+        });
+        // No message has a time, but all have waited since the previous process ended.
+        let is_own = !self.wakeup.timers_started && !self.wakeup.is_importing && details.full_queue.is_none();
+        if let Some(last_run) = self.shared.time.last_run.filter(|_| is_own) {
+            session.assume_waiting_since(clock.to_time(last_run));
+        }
         if message_history::recognize(&mut session, &identity) {
             HistoryState { resumed_at: wall_millis(), ..HistoryState::of(&session) }.write(&mut session);
         }
@@ -140,6 +151,15 @@ impl Shard {
         session.restore_unsent(&details.unsent_jobs);
         session.mark_archived(&details.archived_ids);
         session.restore_digests(&details.digests);
+        if let Some(store::FullQueueTimes { full_since, waiting_since }) = details.full_queue {
+            let clock = self.shared.clock();
+            session.assume_waiting_since(clock.to_time(waiting_since));
+            session.set_full_queue(Some(FullQueue {
+                since: clock.to_time(full_since),
+                state: FullState::Relieved(clock.now),
+            }));
+        }
+        self.needs_sweep |= !session.is_at_rest();
         self.shared.histories.register(&mut session, &identity, self.turn.now);
         if store::successor_id(session.client_id()).is_some() {
             self.shared.superseded.notify_one();

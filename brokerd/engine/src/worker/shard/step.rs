@@ -1,5 +1,6 @@
 //! Runs single steps of sessions, and collects their output and their changes for the store.
 
+use super::queue_space;
 use std::sync::Arc;
 
 use brokerd_base::metrics::Counter;
@@ -77,7 +78,9 @@ impl Shard {
         let dropped = out.drop_count() - dropped;
         if dropped > 0 {
             record_drops(entry, slot, dropped, out, &mut self.unsaved_drops, self.turn.now);
-            self.journal.evictions.is_in_changes = out.fills && !out.changes.is_empty();
+            // A queue that has its share drops messages to free their space.
+            self.journal.evictions.is_in_changes =
+                out.fills && !out.changes.is_empty() && entry.session.full_queue().is_none();
         }
         self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
@@ -130,6 +133,9 @@ impl Shard {
         self.turn.reported_drops = 0;
         if tally == Tally::default() {
             return;
+        }
+        if tally.queue_growth != 0 {
+            queue_space::record_growth(self, tally.queue_growth);
         }
         let counters = &self.counters;
         let published = tally.all_published();

@@ -73,6 +73,7 @@ impl Workers {
         }
         let mode = ClusterMode::new(config, parts.store.as_deref());
         self.is_store_shared.store(mode.has_database(), Ordering::Relaxed);
+        self.queue_space.max_memory.store(parts.overload.limit(), Ordering::Relaxed);
         let are_many = self.workers() > 1;
         let transactions = parts.store.clone().filter(|_| are_many).map(|store| {
             let boxes = self.mailboxes.clone();
@@ -98,6 +99,7 @@ impl Workers {
             transactions,
             delayed: self.delayed.clone(),
             backlogs: Arc::default(),
+            queue_space: self.queue_space.clone(),
             uncommitted_row_bytes: Arc::default(),
             offline: self.offline.clone(),
             has_saved_jobs: self.has_saved_jobs.clone(),

@@ -57,6 +57,7 @@ fn limits() -> SessionLimits {
         slow_qos0: true,
         priorities: Priorities::default(),
         page: 0,
+        sharing: None,
     };
     SessionLimits {
         queue,

@@ -39,8 +39,8 @@ impl<'r> QueueChange<'r> {
             Self::BridgeDeletion(_) | Self::HistoryDeletion(_) => true,
             Self::Bridge { old: None, .. } | Self::History { old: None, .. } => true,
             Self::Bridge { old: Some(old), new } => {
-                shrinks(Some(old), new, |it| it.queue_bytes)
-                    || shrinks(Some(old), new, |it| it.rejected_bytes)
+                shrinks(Some(old), new, queue_limit)
+                    || shrinks(Some(old), new, dead_letter_limit)
                     || drops_topic(old, new)
             }
             Self::History { old: Some(old), new } => new.keep < old.keep || new.max_bytes < old.max_bytes,
@@ -92,6 +92,14 @@ fn shrinks(old: Option<&Bridge>, new: &Bridge, limit: fn(&Bridge) -> usize) -> b
     !new.refuses && old.is_none_or(|old| old.refuses || limit(new) < limit(old))
 }
 
+fn queue_limit(bridge: &Bridge) -> usize {
+    bridge.queue_bytes.unwrap_or(usize::MAX)
+}
+
+fn dead_letter_limit(bridge: &Bridge) -> usize {
+    bridge.rejected_bytes.unwrap_or(brokerd_config::MIN_DEAD_LETTERS)
+}
+
 fn drops_topic(old: &Bridge, new: &Bridge) -> bool {
     old.topics.iter().any(|line| line.goes_out && !new.topics.contains(line))
 }
@@ -115,13 +123,13 @@ async fn bridge_effects(workers: &Workers, old: Option<&Bridge>, new: &Bridge) -
     let queue = workers.bridge_queue(&new.session()).await.unwrap_or_default();
     let rejected = workers.dead_letters(&new.session()).await.unwrap_or_default();
     let mut effects = Vec::new();
-    if shrinks(old, new, |it| it.queue_bytes) && queue.bytes > new.queue_bytes as u64 {
+    if shrinks(old, new, queue_limit) && queue.bytes > queue_limit(new) as u64 {
         effects.push(Effect::Loss(format!(
             "the oldest of {} waiting messages, which exceed `queue_bytes`",
             queue.waiting
         )));
     }
-    if shrinks(old, new, |it| it.rejected_bytes) && rejected.bytes > new.rejected_bytes as u64 {
+    if shrinks(old, new, dead_letter_limit) && rejected.bytes > dead_letter_limit(new) as u64 {
         let count = rejected.messages();
         effects.push(Effect::Loss(format!("the oldest of {count} rejected messages, which exceed `rejected_bytes`")));
     }
@@ -131,7 +139,7 @@ async fn bridge_effects(workers: &Workers, old: Option<&Bridge>, new: &Bridge) -
     };
     if loses_topic && queue.waiting > 0 {
         let unmatched = format!("those of {} waiting messages that `topic` no longer matches", queue.waiting);
-        effects.push(if queue.bytes + rejected.bytes > new.rejected_bytes as u64 {
+        effects.push(if queue.bytes + rejected.bytes > dead_letter_limit(new) as u64 {
             Effect::Loss(format!("{unmatched}, unless they fit into the dead-letter queue"))
         } else {
             Effect::Warning(format!("{unmatched} move to the dead-letter queue"))

@@ -1,9 +1,11 @@
 //! Files without content that only take space. If another program fills the disk, the store gives them up.
 
 use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 /// Space to start, to record deletions and to compact. The node empties it too, if another file of its data directory does
 /// not fit.
@@ -32,8 +34,15 @@ impl Ballast {
         if !(1..=spare).contains(&bytes.saturating_sub(self.bytes())) {
             return;
         }
-        let file = File::options().create(true).append(true).open(&self.0);
-        if let Err(error) = file.and_then(|file| Ok(fallocate(file, FallocateFlags::empty(), 0, bytes)?)) {
+        let allocate = |mut file: File| match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+            // As on ext3 and exFAT. Some file systems would store zeros as a hole.
+            Err(Errno::OPNOTSUPP) => {
+                io::copy(&mut io::repeat(0xA5).take(bytes.saturating_sub(self.bytes())), &mut file)?;
+                file.sync_data()
+            }
+            result => Ok(result?),
+        };
+        if let Err(error) = File::options().create(true).append(true).open(&self.0).and_then(allocate) {
             tracing::trace!(%error, file = %self.0.display(), "cannot preallocate disk space");
         }
     }

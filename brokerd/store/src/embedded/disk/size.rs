@@ -1,4 +1,4 @@
-//! Measures the size of the store's directory for the metrics. A measurement reads every subdirectory, so it runs on a
+//! Measures the store's directory and the free space beside it. A measurement reads every subdirectory, so it runs on a
 //! thread of its own, and neither a commit nor a caller waits for it. The engine also writes and deletes files between
 //! commits.
 
@@ -6,38 +6,49 @@ use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
+use super::space::DiskSpace;
+
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(in crate::embedded) struct DiskUsage {
+    pub(in crate::embedded) disk_bytes: u64,
+    pub(in crate::embedded) free_bytes: u64,
+}
 
 #[derive(Debug)]
 pub(in crate::embedded) struct DirectorySize {
-    bytes: Arc<AtomicU64>,
+    usage: Arc<Mutex<DiskUsage>>,
     /// Dropping it ends the thread. Nobody joins the thread, because it only reads.
     _stop: SyncSender<()>,
 }
 
 impl DirectorySize {
     /// Takes the first measurement before it returns.
-    pub(in crate::embedded) fn start(directory: PathBuf) -> std::io::Result<Self> {
-        let bytes = Arc::new(AtomicU64::new(allocated_bytes(&directory)));
+    pub(in crate::embedded) fn start(directory: PathBuf, space: Arc<DiskSpace>) -> std::io::Result<Self> {
+        let measure = move || DiskUsage { disk_bytes: allocated_bytes(&directory), free_bytes: space.free_bytes() };
+        let usage = Arc::new(Mutex::new(measure()));
         let (stop, stopped) = sync_channel(0);
         if platform::simulation::is_active() {
-            return Ok(Self { bytes, _stop: stop });
+            return Ok(Self { usage, _stop: stop });
         }
-        let latest = bytes.clone();
+        let latest = usage.clone();
         std::thread::Builder::new().name("store-size".into()).spawn(move || {
             while stopped.recv_timeout(MEASURE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                latest.store(allocated_bytes(&directory), Relaxed);
+                let measured = measure();
+                *latest.lock() = measured;
             }
         })?;
-        Ok(Self { bytes, _stop: stop })
+        Ok(Self { usage, _stop: stop })
     }
 
-    pub(in crate::embedded) fn bytes(&self) -> u64 {
-        self.bytes.load(Relaxed)
+    pub(in crate::embedded) fn usage(&self) -> DiskUsage {
+        *self.usage.lock()
     }
 }
 

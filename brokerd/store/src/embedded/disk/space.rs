@@ -101,7 +101,7 @@ impl DiskSpace {
     }
 
     /// With fewer free bytes, the store is full.
-    pub(super) fn threshold(&self) -> u64 {
+    pub(in crate::embedded) fn threshold(&self) -> u64 {
         self.reserve.max(self.working_bytes() + MIN_SPARE_BYTES)
     }
 

@@ -164,10 +164,26 @@ impl ClientLog<'_> {
             let (from, waiting) = (conn.connected.peername(), entry.session.depths().2);
             Description::new(
                 format!("client `{}` at {from} reads its messages too slowly", truncate(id)),
-                "The broker drops messages once its queue is full (persistence.queue_depth, queue_bytes). Check the \
-                 client and its network, or close its connection with `brokerctl clients disconnect`.",
+                "Its queue grows until it is full. Check the client and its network, or close its connection with \
+                 `brokerctl clients disconnect`.",
             )
             .field("queued_messages", waiting)
+        });
+    }
+
+    /// A connected client has taken none of its waiting messages for this long.
+    pub(crate) fn report_stuck_consumer(&self, slot: Slot, seconds: u64) {
+        let Some(entry) = self.sessions.at(slot) else { return };
+        let (id, (in_flight, _, waiting, _)) = (entry.session.client_id(), entry.session.depths());
+        self.report_client(Repeated::Slow, id, || {
+            Description::new(
+                format!("client `{}` is connected, but has stopped taking its messages", truncate(id)),
+                "It gets more once it reads and acknowledges those in flight. Check whether it fails on them: `brokerctl \
+                 clients queue` lists them.",
+            )
+            .field("inflight_messages", in_flight)
+            .field("queued_messages", waiting)
+            .field("waiting_seconds", seconds)
         });
     }
 

@@ -40,6 +40,9 @@ impl ClientLog<'_> {
     pub(crate) fn queue_limit(&self, slot: Slot) -> String {
         let Some(entry) = self.sessions.at(slot) else { return String::new() };
         let (_, _, messages, bytes) = entry.session.depths();
+        if entry.session.full_queue().is_some_and(|full| matches!(full.state, mqtt::session::FullState::Dropping(_))) {
+            return format!("{bytes} bytes wait, which is its share of `persistence.queue_quota`");
+        }
         if entry.queue_limits_index() != 0 {
             let most = self.settings.custom_queues.limits_for_tag(entry.queue_limits_index()).queue.bytes;
             let id = &**entry.session.client_id();

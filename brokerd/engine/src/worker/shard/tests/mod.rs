@@ -114,7 +114,8 @@ impl Node {
         elsewhere: Arc<dyn ClusterRegistry>,
         store: Option<Arc<store::Store>>,
     ) -> Self {
-        let config = load_config(set);
+        // Its memory limit is in percent.
+        let config = load_config(&[&["persistence.queue_quota=1GiB"], set].concat());
         let workers = Workers::new(&config.node);
         let (metrics, overload) = (Metrics::default(), Arc::new(Overload::new(100)));
         let begins = CancellationToken::new();
