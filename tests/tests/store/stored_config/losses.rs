@@ -13,7 +13,7 @@ use crate::lost_node::{self, FAILOVER_TIMEOUT};
 const SESSIONS: [&str; 3] = ["$bridge/shop", "$bridge/shop/rejected", "$history/air"];
 
 async fn add_bridge_and_history(node: &Node, hook: &Webhook) {
-    let keys = "--topic a --set timeout=1h --set when_full=drop_oldest";
+    let keys = "--topic a --set timeout=1h --set when_full=drop_oldest --set queue_bytes=256MiB";
     ctl(node, &format!("bridges add shop --address http://{} {keys}", hook.address())).await;
     ctl(node, "histories add air --topic a").await;
 }
