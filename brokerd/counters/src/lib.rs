@@ -294,16 +294,10 @@ counters! {
         "Passes of an export for which this node lacked copies of the messages that moved meanwhile",
     WillsTakenOver = "cluster.wills.taken_over":
         "Wills of other nodes' clients that a stopping or leaving node handed to this node",
-    StoreOverflow = "store.overflow":
-        "Queue entries of accepted messages that had to wait in memory, because the disk was full",
     OverflowUnprotected = "store.overflow.unprotected":
         "Unwritten wills and events that a restart would not repeat, because the store was full or down",
     UnwrittenRows = "store.overflow.rows":
         "Changes of users, bans or rules that had to wait in memory, because the disk had refused them",
-    RetractionsMissed = "messages.retractions.missed":
-        "Refused messages that may have stayed in a queue, because its node did not learn of the refusal",
-    DropsUndone = "delivery.restored":
-        "Messages that a full queue had dropped, and got back because the new ones were refused",
     HistoryDropped = "delivery.missed_by_history":
         "Messages that a history has missed, because they were too large or sessions needed the store or a queue",
     ClaimsPostponed = "cluster.claims.postponed":

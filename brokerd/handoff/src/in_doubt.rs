@@ -129,7 +129,7 @@ impl Handoff {
                 break;
             }
             // The replay also reaches the sessions of this store, whose queues may have the messages.
-            let expects_repeats = Op::PutNote(Box::new(store::OVERFLOW_NOTE));
+            let expects_repeats = Op::PutNote(Box::new(store::REPEATS_NOTE));
             let ops = page.iter().map(|one| one.to_note(clock)).chain([expects_repeats]).collect();
             let store = store.clone();
             writes.spawn(async move { store.write(ops).await });

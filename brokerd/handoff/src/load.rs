@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use brokerd_base::metrics::Counter;
 use platform::hash::HashSet;
-use store::{Delayed, Label, Note, OVERFLOW_NOTE, Op, Receipts, ReplicaStore, SessionHead, StoreError};
+use store::{Delayed, Label, Note, Op, REPEATS_NOTE, Receipts, ReplicaStore, SessionHead, StoreError};
 use tokio::time::Instant;
 
 use super::import::complete_session_filter;
@@ -270,7 +270,7 @@ impl Handoff {
 
     async fn hand_to_workers(&self, store: u64, is_own: bool, contents: StoreContents) {
         let StoreContents { sessions, delayed, notes } = contents;
-        if notes.contains(&OVERFLOW_NOTE) {
+        if notes.contains(&REPEATS_NOTE) {
             self.parts.store.index_queues(sessions.iter().flatten().collect()).await;
         }
         let receipts = Arc::new(Receipts::of(&notes));

@@ -347,12 +347,6 @@ pub trait Backend: std::fmt::Debug + Send + Sync + 'static {
         if self.is_full() { 0 } else { u64::MAX }
     }
 
-    /// Like [`Self::space_for_due_messages`], with the whole reserve. If that is less than `wanted`, the backend adds
-    /// preallocated space.
-    fn space_with_reserve(&self, _wanted: u64) -> u64 {
-        self.space_for_due_messages()
-    }
-
     /// The outgoing replication stream, if this backend supports replicas.
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         None

@@ -76,10 +76,9 @@ pub use format::{
     DecodeError, decode_entry, decode_message, decode_session, encode_entry, encode_entry_as, encode_message,
     encode_message_as, encode_session, encode_session_as,
 };
-pub use front::overflow::allow_overflow;
-pub use front::queued_ids::{OVERFLOW_NOTE, QueuedIds};
+pub use front::queued_ids::{QueuedIds, REPEATS_NOTE};
 pub use record::{HISTORY_PREFIX, successor_id, superseded_id};
-pub use reserve::{adds_only_unrepeatable, drop_replaced_will};
+pub use reserve::drop_replaced_will;
 
 /// The log message after changes went to another server than before.
 #[cfg(any(feature = "redis", feature = "sql"))]

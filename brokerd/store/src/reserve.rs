@@ -15,7 +15,8 @@ pub(crate) const WILL: u16 = u16::MAX;
 /// No delayed message has this id, so its deletion changes nothing.
 const RESERVE_MARK: MessageId = MessageId { origin: 0, worker: 1, sequence: 0 };
 const WHOLE_RESERVE_MARK: MessageId = MessageId { worker: 2, ..RESERVE_MARK };
-/// The overflow has the numbers 3 and 4.
+const MUST_FIT_MARK: MessageId = MessageId { worker: 3, ..RESERVE_MARK };
+/// The number 4 belongs to a note.
 const WORKING_SPACE_MARK: MessageId = MessageId { worker: 5, ..RESERVE_MARK };
 /// With the origin of the row that the next change deletes.
 const REPLACED_MARK: MessageId = MessageId { worker: 6, ..RESERVE_MARK };
@@ -32,6 +33,12 @@ impl Op {
     #[must_use]
     pub const fn use_whole_reserve() -> Self {
         Self::DropDelayed(WHOLE_RESERVE_MARK)
+    }
+
+    /// Makes a disk fail instead of refusing the batch, because its messages were accepted.
+    #[must_use]
+    pub const fn must_fit() -> Self {
+        Self::DropDelayed(MUST_FIT_MARK)
     }
 
     /// Lets a small batch use a part of the store's working space, because it may revoke access.
@@ -97,20 +104,10 @@ impl Unrepeatable {
     }
 }
 
-/// A full store keeps all of such a batch, at least in its overflow.
-#[must_use]
-pub fn adds_only_unrepeatable(ops: &[Op]) -> bool {
-    // This is quicker, and decides for nearly all batches.
-    if ops.iter().find_map(queued_message).is_some_and(|message| !message.is_unrepeatable()) {
-        return false;
-    }
+/// Whether the batch adds a message that nobody would send again.
+pub(crate) fn must_fit(ops: &[Op]) -> bool {
     let unrepeatable = Unrepeatable::in_batch(ops);
-    ops.iter().all(|op| !op.grows() || unrepeatable.contains(op))
-}
-
-/// Whether a change is the row of a will whose other source is about to go. A full disk takes it, and the workers limit such rows.
-pub(crate) fn moves_will(op: &Op) -> bool {
-    matches!(op, Op::PutDelayed(row) if row.id.worker == WILL && row.message.has_unrepeatable_mark())
+    ops.iter().any(|op| matches!(op, Op::DropDelayed(MUST_FIT_MARK)) || unrepeatable.contains(op))
 }
 
 /// What a full store applies instead of a retained message at QoS 0. Its publisher never learns of the refusal, so a restart
@@ -123,12 +120,8 @@ pub(crate) fn drop_of_predecessor(op: &Op) -> Option<Op> {
     (message.retain && message.qos == Qos::AtMostOnce).then(|| Op::DropRetained { topic: topic.clone(), stamp })
 }
 
-pub(crate) fn queues_unrepeatable(ops: &[Op]) -> bool {
-    ops.iter().filter_map(queued_message).any(|message| message.is_unrepeatable())
-}
-
 pub(crate) fn added_bytes(ops: &[Op]) -> u64 {
-    ops.iter().filter(|op| op.grows() && !moves_will(op)).map(|op| op.size() as u64).sum()
+    ops.iter().filter(|op| op.grows()).map(|op| op.size() as u64).sum()
 }
 
 fn queued_message(op: &Op) -> Option<&SharedMessage> {

@@ -508,8 +508,6 @@ pub mod forward_refused {
         Full = 1,
         StoreDown = 2,
         Moved = 3,
-        /// The store is full, but has kept the messages with IMPORTANCE_MQTT3.
-        FullButKept = 4,
     }
     impl Why {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -522,7 +520,6 @@ pub mod forward_refused {
                 Self::Full => "WHY_FULL",
                 Self::StoreDown => "WHY_STORE_DOWN",
                 Self::Moved => "WHY_MOVED",
-                Self::FullButKept => "WHY_FULL_BUT_KEPT",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -532,7 +529,6 @@ pub mod forward_refused {
                 "WHY_FULL" => Some(Self::Full),
                 "WHY_STORE_DOWN" => Some(Self::StoreDown),
                 "WHY_MOVED" => Some(Self::Moved),
-                "WHY_FULL_BUT_KEPT" => Some(Self::FullButKept),
                 _ => None,
             }
         }
@@ -576,7 +572,7 @@ pub struct Response {
 pub struct RequestBody {
     #[prost(
         oneof = "request_body::Call",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 25, 26, 27, 28"
     )]
     pub call: ::core::option::Option<request_body::Call>,
 }
@@ -637,14 +633,9 @@ pub mod request_body {
         /// Full disks. Has the receiver stored the sender's backlog, and if true, also its partition log?
         #[prost(bool, tag = "22")]
         BacklogStored(bool),
-        /// Which of these messages does the receiver have only in memory? Each id has 18 bytes.
-        #[prost(bytes, tag = "23")]
-        Unwritten(::prost::bytes::Bytes),
-        #[prost(message, tag = "24")]
-        KeepCopies(super::Copies),
-        /// The sender's disk is full. True if it stops.
-        #[prost(bool, tag = "25")]
-        DiskFull(bool),
+        /// The sender's disk is full.
+        #[prost(message, tag = "25")]
+        DiskFull(crate::admin::Nothing),
         /// How far has the receiver's stop come?
         #[prost(message, tag = "26")]
         StopStage(crate::admin::Nothing),
@@ -756,28 +747,23 @@ pub mod replay {
     }
 }
 /// Gives acknowledged messages to the receiver, or takes refused ones back.
-#[derive(Clone, PartialEq, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Handover {
     /// The sender's wall clock, to which all times refer.
     #[prost(uint64, tag = "1")]
     pub wall: u64,
-    #[prost(oneof = "handover::Item", tags = "2, 3, 4, 5")]
+    #[prost(oneof = "handover::Item", tags = "2, 3")]
     pub item: ::core::option::Option<handover::Item>,
 }
 /// Nested message and enum types in `Handover`.
 pub mod handover {
-    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Item {
         /// In the format of `last-wills.brokerd`.
         #[prost(bytes, tag = "2")]
         Delayed(::prost::bytes::Bytes),
         #[prost(message, tag = "3")]
         Queue(super::QueuePage),
-        #[prost(message, tag = "4")]
-        Retraction(super::Retraction),
-        /// Taken when the receiver has answered all its publishers so far, and has sent its retractions.
-        #[prost(message, tag = "5")]
-        AwaitAnswers(crate::admin::Nothing),
     }
 }
 /// Entries of a superseded session.
@@ -798,26 +784,12 @@ pub struct QueuePage {
     #[prost(uint64, optional, tag = "5")]
     pub user_stamp: ::core::option::Option<u64>,
 }
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Retraction {
-    #[prost(message, repeated, tag = "1")]
-    pub ids: ::prost::alloc::vec::Vec<crate::claims::Mark>,
-}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogPageRequest {
     #[prost(message, optional, tag = "1")]
     pub after: ::core::option::Option<crate::claims::Mark>,
     #[prost(string, repeated, tag = "2")]
     pub filters: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// Messages that the sender has only in memory.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Copies {
-    /// The sender's process.
-    #[prost(uint64, tag = "1")]
-    pub generation: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub messages: ::prost::alloc::vec::Vec<Message>,
 }
 /// What a node asks, to have all that another one retains.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -966,8 +938,6 @@ pub enum Importance {
     Ordinary = 0,
     /// Nobody would send it again.
     Unrepeatable = 1,
-    /// A refusal would disconnect its publisher.
-    Mqtt3 = 2,
 }
 impl Importance {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -978,7 +948,6 @@ impl Importance {
         match self {
             Self::Ordinary => "IMPORTANCE_ORDINARY",
             Self::Unrepeatable => "IMPORTANCE_UNREPEATABLE",
-            Self::Mqtt3 => "IMPORTANCE_MQTT3",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -986,7 +955,6 @@ impl Importance {
         match value {
             "IMPORTANCE_ORDINARY" => Some(Self::Ordinary),
             "IMPORTANCE_UNREPEATABLE" => Some(Self::Unrepeatable),
-            "IMPORTANCE_MQTT3" => Some(Self::Mqtt3),
             _ => None,
         }
     }

@@ -4,9 +4,7 @@
 mod bystanders;
 mod recovery;
 mod refusals;
-mod sources;
 mod unrepeatable;
-mod will_rows;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};

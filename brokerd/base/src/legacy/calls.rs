@@ -20,8 +20,6 @@ const HANDOFF: u32 = 9;
 const PARTITION_LOG: u32 = 10;
 const BACKLOG_STORED: u32 = 11;
 const ROSTER: u32 = 12;
-const UNWRITTEN: u32 = 13;
-const KEEP_COPIES: u32 = 14;
 const DISK_FULL: u32 = 15;
 const STOP_STAGE: u32 = 16;
 const HANDOVER: u32 = 17;
@@ -99,9 +97,7 @@ pub fn encode_call(call: Call, form: Form) -> (u32, Bytes, AnswerForm) {
         Call::PartitionLog(it) => (PARTITION_LOG, None, it.encode_to_vec()),
         Call::Roster(it) => (ROSTER, None, it.into()),
         Call::BacklogStored(it) => (BACKLOG_STORED, None, vec![it.into()]),
-        Call::Unwritten(it) => (UNWRITTEN, None, it.into()),
-        Call::KeepCopies(it) => (KEEP_COPIES, None, it.encode_to_vec()),
-        Call::DiskFull(it) => (DISK_FULL, None, vec![it.into()]),
+        Call::DiskFull(_) => (DISK_FULL, None, vec![0]),
         Call::StopStage(Nothing {}) => (STOP_STAGE, None, Vec::new()),
         Call::Long(it) => (LONG, None, it.encode_to_vec()),
         Call::Part(it) => (PART, None, it.encode_to_vec()),
@@ -145,9 +141,7 @@ pub fn decode_call(kind: u32, body: Bytes) -> Option<(Call, AnswerForm)> {
         (PARTITION_LOG, _) => Call::PartitionLog(read(body)?),
         (ROSTER, _) => Call::Roster(body),
         (BACKLOG_STORED, _) => Call::BacklogStored(*body == [1]),
-        (UNWRITTEN, _) => Call::Unwritten(body),
-        (KEEP_COPIES, _) => Call::KeepCopies(read(body)?),
-        (DISK_FULL, _) => Call::DiskFull(*body == [1]),
+        (DISK_FULL, _) => Call::DiskFull(Nothing {}),
         (STOP_STAGE, _) => Call::StopStage(Nothing {}),
         (LONG, _) => Call::Long(read(body)?),
         (PART, _) => Call::Part(read(body)?),
@@ -189,7 +183,6 @@ fn downgrade(mut call: Call) -> Call {
             _ => {}
         },
         Call::Rematch(forward) => downgrade_messages(&mut forward.messages, Form::Legacy),
-        Call::KeepCopies(copies) => downgrade_messages(&mut copies.messages, Form::Legacy),
         _ => {}
     }
     call
@@ -245,7 +238,7 @@ mod tests {
         let question = NodeQuestion { question: Some(node_question::Question::Node(Nothing {})) };
         let query = QueryRequest { question: Some(query_request::Question::Histories(Nothing {})), ..<_>::default() };
         let (question_bytes, query_bytes) = (question.encode_to_vec(), query.encode_to_vec());
-        let calls: [(Call, u32, &[u8]); 28] = [
+        let calls: [(Call, u32, &[u8]); 26] = [
             (Call::Admin(question.into()), 1, &question_bytes),
             (Call::Query(query.into()), 1, &query_bytes),
             (Call::Claims(Request { hlc: 7, what: None }), 2, b"\x08\x07"),
@@ -267,15 +260,9 @@ mod tests {
             (Call::PartitionLog(<_>::default()), 10, b""),
             (Call::BacklogStored(true), 11, b"\x01"),
             (Call::Roster("r".into()), 12, b"r"),
-            (Call::Unwritten("u".into()), 13, b"u"),
-            (Call::KeepCopies(<_>::default()), 14, b""),
-            (Call::DiskFull(false), 15, b"\x00"),
+            (Call::DiskFull(Nothing {}), 15, b"\x00"),
             (Call::StopStage(Nothing {}), 16, b""),
-            (
-                Call::Handover(peer::Handover { wall: 7, item: Some(handover::Item::AwaitAnswers(Nothing {})) }),
-                17,
-                b"\x08\x07\x2a\x00",
-            ),
+            (Call::Handover(peer::Handover { wall: 7, item: None }), 17, b"\x08\x07"),
             (Call::Long(LongBody { id: 1, length: 2, legacy_kind: 3 }), 18, b"\x08\x01\x10\x02\x18\x03"),
             (Call::Part(peer::PartRequest { id: 1, offset: 2 }), 19, b"\x08\x01\x10\x02"),
         ];

@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn frame_for_an_old_peer_has_marks_and_a_property() {
         let metadata = Some(b"\x03\0\x01a"[..].into());
-        let sent = peer::Message { metadata, importance: Importance::Mqtt3.into(), ..peer::Message::default() };
+        let sent = peer::Message { metadata, importance: Importance::Unrepeatable.into(), ..peer::Message::default() };
         let mut forward = Forward { messages: vec![sent; 2], is_backlog: true, ..Forward::default() };
         downgrade_forward(&mut forward, Form::Legacy);
         let old = |legacy_mark| peer::Message {
@@ -70,10 +70,10 @@ mod tests {
             legacy_mark,
             ..peer::Message::default()
         };
-        assert_eq!(forward, Forward { messages: vec![old(u64::MAX), old(2)], ..Forward::default() });
+        assert_eq!(forward, Forward { messages: vec![old(u64::MAX), old(1)], ..Forward::default() });
         upgrade_forward(&mut forward);
         let second = &forward.messages[1];
-        assert!(forward.is_backlog && second.importance() == Importance::Mqtt3);
+        assert!(forward.is_backlog && second.importance() == Importance::Unrepeatable);
         assert!(
             message_of("t", None, &second.properties, &[])
                 .is_some_and(|it| it.tenant() == "a" && it.properties().is_empty())

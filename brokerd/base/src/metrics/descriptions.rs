@@ -49,11 +49,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("cluster.queue.bytes", "Size of the messages in cluster.queue.messages"),
     ("cluster.away.messages", "Messages held only on this node for sessions on failed nodes"),
     ("cluster.backlog.messages", "Messages that waited for a node while it was down, and are now on their way to it"),
-    ("cluster.unstored.messages", "Messages that this node keeps until a node with a full disk has stored them"),
-    (
-        "cluster.unstored.uncopied",
-        "Messages that a crash of this node may lose, because its disk is full and no peer has a copy",
-    ),
+    ("cluster.unstored.messages", "Messages that this node keeps until a node whose store was down has stored them"),
     ("store.pending.changes", "Changes waiting to be written to the store"),
     ("store.pending.bytes", "Size of the changes in store.pending.changes"),
     ("store.copies", "Other nodes with a complete replica of this node's sessions"),

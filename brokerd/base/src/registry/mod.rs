@@ -383,10 +383,6 @@ pub trait LocalSessions: Send + Sync {
     fn has_stored_backlog(&self, _node: &str, _and_log: bool) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))
     }
-    /// Whether the store, and its replica, have answered all changes so far without an error.
-    fn await_commits(&self) -> Boxed<'_, bool> {
-        Box::pin(std::future::ready(true))
-    }
     fn is_connected(&self, _client_id: &Arc<str>) -> Boxed<'_, bool> {
         Box::pin(std::future::ready(true))
     }

@@ -80,9 +80,6 @@ pub trait RetainedWriter: Send + Sync {
     fn is_full(&self) -> bool {
         false
     }
-    fn is_down(&self) -> bool {
-        false
-    }
 }
 
 /// The limits leave no space for a message. It was counted and not retained, and its topic is unchanged.

@@ -12,7 +12,7 @@ pub use groups::{
     GroupFlags, GroupTarget, Groups, MemberId, MemberState, Presence, SelectionInput, Strategy, Target, Weight,
     derived_key, publisher_key,
 };
-pub use index::full_queues::{ANY_FULL_STORE_FILTER, full_store_filter, is_full_store_filter, refused_mqtt3_filter};
+pub use index::full_queues::{ANY_FULL_STORE_FILTER, failed_store_filter, full_store_filter, is_full_store_filter};
 pub use index::histories::{ANY_HISTORY_FILTER, only_history_filter};
 pub use index::{Counts, Fingerprint, Index, full_queue_filter, is_full_queue_filter};
 use mqtt::message::SharedMessage;
@@ -143,8 +143,6 @@ pub enum TicketKind {
     Accepted,
     /// A job from the backlog of another node, on its way to another member.
     Backlog,
-    /// A publisher that can only be refused by closing its connection.
-    Mqtt3,
 }
 
 impl TicketKind {
@@ -166,6 +164,8 @@ pub enum Outcome {
     FullThere,
     /// The message was not stored. A retry may succeed.
     Full,
+    /// The same, because the store of a peer has failed.
+    Down,
 }
 
 impl Outcome {
@@ -254,14 +254,6 @@ pub trait Forward: Send + Sync {
     }
     /// Appends to the partition log. `is_expected` says that an unreachable peer has a route for the message.
     fn log(&self, _: LogEntry, _is_expected: bool) {}
-    /// Reports a message of this node for its own sessions. A peer keeps a copy if the disk has no space for it.
-    fn copy_if_unstored(&self, _: Outbound) {}
-    /// The disk has refused a reported message.
-    fn copy_soon(&self) {}
-    /// Peers have copies of the reported messages that the disk has refused before this time.
-    fn copied_until(&self) -> Option<tokio::time::Instant> {
-        None
-    }
     /// Takes the duplicate of a will or last event. If the first sender has failed, it goes to the groups that it names,
     /// and to that sender's sessions in a shared store.
     fn repeat_if_interrupted(&self, _: Outbound) {}
@@ -272,10 +264,6 @@ pub trait Forward: Send + Sync {
     /// Whether a linked peer runs the previous release, which cannot hold deep queues.
     fn has_former_peer(&self) -> bool {
         false
-    }
-    /// The peers from whose MQTT 3 publishers a full or failing store takes no more messages.
-    fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
-        Vec::new()
     }
     /// The matching shared groups that peers have withdrawn since the partition log began.
     fn withdrawn_groups(&self, _topic: &str) -> Vec<Arc<str>> {

@@ -182,7 +182,7 @@ mod tests {
     #[tokio::test]
     async fn request_ends_with_response_or_lost_link() {
         let (pending_requests, (link_tx, mut link_rx)) = (PendingRequests::default(), mpsc::channel(4));
-        let none = pending_requests.request("b", Call::DiskFull(true), TIMEOUT).await;
+        let none = pending_requests.request("b", Call::BacklogStored(true), TIMEOUT).await;
         assert_eq!(none, Err(AskError::NotUp("b".to_owned())));
         pending_requests.connect(link_tx, Form::Typed);
         let peer = async {
@@ -204,12 +204,12 @@ mod tests {
         let (pending_requests, (link_tx, _link_rx)) = (PendingRequests::default(), mpsc::channel(2 * MAX_IN_FLIGHT));
         pending_requests.connect(link_tx, Form::Typed);
         let mut waiting: Vec<_> = (0..MAX_IN_FLIGHT)
-            .map(|_| Box::pin(pending_requests.request("b", Call::DiskFull(true), TIMEOUT)))
+            .map(|_| Box::pin(pending_requests.request("b", Call::BacklogStored(true), TIMEOUT)))
             .collect();
         for ask in &mut waiting {
             assert!(poll_once(ask.as_mut()).await.is_none());
         }
-        assert!(pending_requests.request("b", Call::DiskFull(true), TIMEOUT).await.is_err());
+        assert!(pending_requests.request("b", Call::BacklogStored(true), TIMEOUT).await.is_err());
         drop(waiting);
         assert!(pending_requests.state.lock().waiting.is_empty());
     }

@@ -11,7 +11,6 @@ use proto::peer::member_row::State;
 use tokio::time::Instant;
 
 use super::core::Core;
-use super::full_disk;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 use crate::messages::queue::Queue;
@@ -105,7 +104,6 @@ impl Core {
     fn fence(&self, peer: &Arc<Peer>, departure: Departure) {
         let (now, mut status) = (Instant::now(), peer.status.lock().clone());
         if matches!(departure, Departure::Stopped { .. }) {
-            full_disk::record_stop(self, peer, status.generation);
             self.will_senders.lock().forget(&(peer.name.clone(), status.generation));
         }
         if matches!(departure, Departure::Stopped { is_empty: true } | Departure::Left) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use brokerd_base::alarms::Board;
@@ -25,7 +25,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::agreed::AgreedMembers;
-use super::full_disk::{FindUnwritten, OwnCopies};
 use super::handlers::Handlers;
 use super::partitions;
 use super::peer::Peer;
@@ -131,9 +130,6 @@ pub(crate) struct Core {
     pub(crate) refused_backlog_log: LogLimit,
     pub(crate) disk_filled: Notify,
     pub(crate) will_senders: Mutex<WillSenders>,
-    pub(crate) own_copies: Arc<OwnCopies>,
-    /// Set if the node has a store of its own.
-    pub(crate) find_unwritten: OnceLock<FindUnwritten>,
     /// No sessions are adopted during a leave or a join.
     pub(crate) leave_lock: tokio::sync::Mutex<()>,
     differing_routes_log: LogLimit,
@@ -203,8 +199,6 @@ impl Core {
             refused_backlog_log: LogLimit::default(),
             disk_filled: Notify::new(),
             will_senders: Mutex::default(),
-            own_copies: Arc::default(),
-            find_unwritten: OnceLock::new(),
             leave_lock: tokio::sync::Mutex::default(),
             differing_routes_log: LogLimit::default(),
         }

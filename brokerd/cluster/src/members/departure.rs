@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::core::{Core, Refusal};
-use super::full_disk;
 use super::liveness::PeerStatus;
 use super::peer::Peer;
 
@@ -77,7 +76,6 @@ impl Core {
     fn update_copies_if_stopped(&self, peer: &Peer) {
         let status = peer.status.lock().clone();
         if status.has_stopped(&peer.name) {
-            full_disk::record_stop(self, peer, status.generation);
             self.will_senders.lock().forget(&(peer.name.clone(), status.generation));
         }
         // Sessions that move take along the messages that their node could not store.
@@ -87,7 +85,7 @@ impl Core {
     }
 
     pub(super) fn forget_unstored(&self, peer: &Peer) {
-        self.hot.with_queue(peer.slot, |queue| queue.forget_unstored(u64::MAX, |_| true));
+        self.hot.with_queue(peer.slot, |queue| queue.forget_unstored(u64::MAX));
     }
 
     /// Reverses [`Self::start_offline_queue`]: publishers wait for the peer again.

@@ -4,7 +4,6 @@ mod admission;
 pub(super) mod agreed;
 pub(super) mod core;
 mod departure;
-pub(super) mod full_disk;
 pub(super) mod generations;
 mod grace;
 pub(super) mod handlers;

@@ -10,14 +10,11 @@ use proto::peer::frame::Body;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::full_disk::FullDiskReport;
 use super::liveness::PeerStatus;
 use super::roster::SessionPresence;
 use crate::links::fence::LinkPermits;
 use crate::links::requests::PendingRequests;
-use crate::messages::importance::Mqtt3Allowance;
 use crate::messages::received::ReceivedFrames;
-use crate::messages::repeats::Repeats;
 use crate::routes::lease::Lease;
 use crate::routes::lease_poll::LeasePoll;
 use crate::routes::remote::RemoteRoutes;
@@ -44,9 +41,7 @@ pub(crate) struct Peer {
     pub(crate) redial: Notify,
     /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
     pub(crate) refused_backlog: Notify,
-    pub(crate) mqtt3_allowance: Mqtt3Allowance,
-    pub(crate) repeats: Mutex<Repeats>,
-    pub(crate) full_disk: Mutex<Option<FullDiskReport>>,
+    pub(crate) disk_full_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
     pub(crate) fell_silent: Notify,
@@ -103,9 +98,7 @@ impl Peer {
             rows_applied: Notify::new(),
             redial: Notify::new(),
             refused_backlog: Notify::new(),
-            mqtt3_allowance: Mqtt3Allowance::default(),
-            full_disk: Mutex::default(),
-            repeats: Mutex::default(),
+            disk_full_at: Mutex::default(),
             roster_changed: Notify::new(),
             fell_silent: Notify::new(),
             has_hung_up: AtomicBool::new(false),

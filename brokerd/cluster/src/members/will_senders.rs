@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use brokerd_base::registry::is_delayed;
 use mqtt::MessageId;
 
-use super::full_disk::Process;
+/// The name and generation of a peer.
+type Process = (std::sync::Arc<str>, u64);
 
 /// A will and an event for each will that a node remembers as a duplicate. It publishes an older will like a new one.
 const MIN_REMEMBERED: usize = 2 * 65_536;

@@ -297,7 +297,7 @@ mod tests {
             assert_eq!(drain_frames(&mut queue), repeated);
         }
         refuse_frame(&mut queue, 1);
-        queue.forget_unstored(u64::MAX, |_| true);
+        queue.forget_unstored(u64::MAX);
         assert_eq!(queue.unacknowledged().count(), 1);
     }
 
@@ -320,7 +320,7 @@ mod tests {
         queue.adopt_unstored(copy(), 7);
         let asked = queue.last_unstored().unwrap();
         queue.adopt_unstored(copy(), 7);
-        queue.forget_unstored(asked, |_| true);
+        queue.forget_unstored(asked);
         for (generation, repeated) in [(7, &[][..]), (8, &[(1, true)])] {
             assert_eq!(queue.unstored_count(), 1);
             queue.enter_offline_mode(1 << 20);

@@ -146,17 +146,6 @@ fn groups_to_serve(
     groups
 }
 
-/// What a peer has to repeat, if this node loses its deliveries of a message.
-pub(crate) fn to_copy(
-    incoming: &ReceivedMessage<'_>,
-    here: &LocalContext<'_>,
-    rivals: &impl Fn(&peer::Message) -> Vec<(PeerSlot, Arc<str>)>,
-) -> Outbound {
-    let peer::Message { publisher_key: key, only_groups, .. } = *incoming.sent;
-    let share = Share { serve: groups_to_serve(incoming, here, rivals), key, only_groups, ..Share::default() };
-    Outbound { message: incoming.message.clone(), ticket: None, share: Some(Arc::new(share)), retained_at: 0 }
-}
-
 /// The delivery for a shared group. Without a local member, a worker looks for one on another node.
 fn for_group(incoming: &ReceivedMessage<'_>, here: &LocalContext<'_>, group: Arc<str>) -> (u16, Delivery) {
     let (message, key) = (incoming.message.clone(), incoming.sent.publisher_key);

@@ -3,7 +3,7 @@
 
 use brokerd_base::registry::is_delayed;
 use brokerd_base::router::{Outbound, Outcome, TicketKind};
-use mqtt::{MessageId, Qos};
+use mqtt::Qos;
 
 use super::queue::{Queue, ReleaseOutcome, SentFrame, cost};
 
@@ -99,17 +99,9 @@ impl Queue {
         self.kept.unstored.last().map(|one| one.serial)
     }
 
-    pub(crate) fn unstored_ids(&self) -> Vec<MessageId> {
-        self.kept.unstored_messages().map(|outbound| outbound.message.id).collect()
-    }
-
-    /// Forgets the copies up to [`Self::last_unstored`] that the peer no longer needs.
-    pub(crate) fn forget_unstored(&mut self, last: u64, is_safe: impl Fn(MessageId) -> bool) {
-        for Unstored { frame, .. } in self.kept.unstored.iter_mut().filter(|one| one.serial <= last) {
-            frame.messages.retain(|outbound| !is_safe(outbound.message.id));
-            frame.bytes = frame.messages.iter().map(cost).sum();
-        }
-        self.kept.unstored.retain(|one| !one.frame.messages.is_empty());
+    /// Forgets the copies up to [`Self::last_unstored`].
+    pub(crate) fn forget_unstored(&mut self, last: u64) {
+        self.kept.unstored.retain(|one| one.serial > last);
     }
 
     /// The peer is down, so the frames count as unacknowledged again. Only a new process gets them once more.

@@ -479,7 +479,7 @@ mod tests {
     #[test]
     fn refused_message_is_reported_as_full() {
         let mut queue = three_frames();
-        for (number, why, outcome) in [(1, Why::Full, Outcome::FullThere), (2, Why::StoreDown, Outcome::Full)] {
+        for (number, why, outcome) in [(1, Why::Full, Outcome::FullThere), (2, Why::StoreDown, Outcome::Down)] {
             let refused = vec![ForwardRefused { number, index: 0, why: why.into() }];
             let settled = queue.on_ack(&ForwardAck { up_to: number, refused, ..ForwardAck::default() }).settled;
             assert_eq!(settled, [(Ticket::new(0, number), outcome)]);

@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 use brokerd_base::registry::is_sent_once;
 use brokerd_base::router::{Outbound, Outcome, TicketKind};
 use mqtt::Qos;
-use proto::peer::Importance;
 use proto::peer::forward_refused::Why;
 
-use super::importance;
 use super::kept::is_unrepeatable;
 use super::queue::{AckOutcome, SentFrame, cost, is_redirected_backlog};
 
@@ -66,12 +64,16 @@ impl Settlement<'_> {
 
     #[cold]
     fn refuse(&mut self, mut outbound: Outbound, why: i32) {
-        let lacks_space = why == Why::Full as i32 || why == Why::FullButKept as i32;
-        let outcome = if lacks_space { Outcome::FullThere } else { Outcome::Full };
+        let lacks_space = why == Why::Full as i32;
+        let outcome = match Why::try_from(why) {
+            Ok(Why::Full) => Outcome::FullThere,
+            Ok(Why::StoreDown) => Outcome::Down,
+            _ => Outcome::Full,
+        };
         if is_unrepeatable(&outbound) && outbound.share.as_ref().is_none_or(|it| !it.only_groups) {
             self.acked.refused.push(Outbound { ticket: None, share: None, ..outbound.clone() });
         }
-        if peer_has_kept(&outbound, why) {
+        if peer_has_kept(&outbound) {
             let list = if self.is_backlog { &mut self.unstored } else { &mut self.copies };
             list.push(Outbound { ticket: None, ..outbound.clone() });
             self.settle(outbound, if lacks_space { Outcome::Done } else { outcome });
@@ -102,11 +104,10 @@ impl Settlement<'_> {
 }
 
 /// Whether the peer has a message although it has refused its frame. A job that moves stays with its sender instead.
-fn peer_has_kept(outbound: &Outbound, why: i32) -> bool {
+fn peer_has_kept(outbound: &Outbound) -> bool {
     match TicketKind::of(outbound.ticket) {
         _ if outbound.message.qos == Qos::AtMostOnce => false,
-        TicketKind::Accepted => importance::of(outbound) == Importance::Unrepeatable,
-        TicketKind::Mqtt3 => why == Why::FullButKept as i32,
+        TicketKind::Accepted => outbound.message.is_unrepeatable(),
         // The last event of a connection has such a ticket.
         TicketKind::Refusable => {
             is_sent_once(outbound.message.id) && outbound.share.as_ref().is_none_or(|it| !it.only_groups)

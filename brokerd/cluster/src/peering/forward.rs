@@ -15,14 +15,14 @@ use brokerd_base::router::{
 use proto::peer::frame::Body;
 use tokio::time::Instant;
 
-use super::{orphans, own_copies, partition, probing, receive, stop_order};
+use super::{full_disk, orphans, partition, probing};
 use crate::links::Writer;
 use crate::members::core::Core;
 use crate::members::partitions;
 use crate::messages::away::may_be_job;
 use crate::messages::batching::SendTime;
+use crate::messages::inbound;
 use crate::messages::queue::{Batch, Queue, ReleaseOutcome};
-use crate::messages::{importance, inbound};
 use crate::routes::coalesce;
 
 /// Reports settled tickets to their workers, with one call for each worker.
@@ -125,7 +125,9 @@ impl Core {
         };
         let mut messages = inbound::encode(&queued, self.time());
         for (message, outbound) in messages.iter_mut().zip(&queued) {
-            message.set_importance(importance::of(outbound));
+            if outbound.message.is_unrepeatable() {
+                message.set_importance(proto::peer::Importance::Unrepeatable);
+            }
             if let Some(share) = outbound.share.as_ref().filter(|share| !share.flooded.is_empty()) {
                 self.encode_flooded_peers(share.flooded, message);
             }
@@ -210,25 +212,8 @@ impl Forward for Core {
         self.partition_log.append(entry, is_expected, self.parts.settings.offline_queue);
     }
 
-    fn copy_if_unstored(&self, outbound: Outbound) {
-        self.own_copies.add(outbound, None);
-    }
-
-    fn copy_soon(&self) {
-        self.own_copies.was_refused.notify_one();
-    }
-
-    fn copied_until(&self) -> Option<tokio::time::Instant> {
-        self.own_copies.was_added.notify_one(); // no round runs while nothing is watched
-        *self.own_copies.copied_until.lock()
-    }
-
     fn has_former_peer(&self) -> bool {
         self.all_peers().iter().any(|peer| peer.is_linked() && legacy::is_former_release(&peer.status.lock().version))
-    }
-
-    fn peers_without_mqtt3_allowance(&self) -> Vec<Arc<str>> {
-        receive::peers_without_mqtt3_allowance(self)
     }
 
     fn repeat_if_interrupted(&self, outbound: Outbound) {
@@ -321,8 +306,7 @@ pub(crate) async fn run(core: &Core) {
         run_barrier(core),
         probing::run(core),
         partition::run(core),
-        own_copies::run(core),
-        stop_order::run(core),
+        full_disk::run(core),
         orphans::serve_moved_sessions(core)
     );
 }

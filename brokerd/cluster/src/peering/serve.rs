@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::full_disk::is_disk_full;
 use super::handshake::{AdmittedLink, Reader};
 use super::receive::receive;
 use super::{requests, storm};
@@ -24,7 +25,6 @@ use crate::links::lateness::FrameDelayMeter;
 use crate::links::requests::MAX_IN_FLIGHT;
 use crate::links::storm::is_urgent;
 use crate::members::core::Core;
-use crate::members::full_disk::is_disk_full;
 use crate::members::peer::Peer;
 use crate::routes::RouteFeed;
 
@@ -139,8 +139,6 @@ pub(crate) fn grant_lease(core: &Core, peer: &Peer, id: u64) -> Head {
     // Lease requests come regularly, so the disk needs no timer of its own.
     if is_disk_full(core) {
         core.disk_filled.notify_one();
-    } else {
-        peer.mqtt3_allowance.renew();
     }
     let grace = core.lease_grace();
     let head = {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Cluster;
 use crate::RequestHandler;
-use crate::peering::{last_wills, stop_order};
+use crate::peering::{full_disk, last_wills};
 
 impl Cluster {
     pub fn answer_handovers_with(&self, handler: Arc<dyn RequestHandler>) {
@@ -18,6 +18,6 @@ impl Cluster {
 
     #[must_use]
     pub fn has_full_disk(&self, node: &str) -> bool {
-        self.shared.core.peer(node).is_some_and(|peer| stop_order::has_reported_full_disk(&peer))
+        self.shared.core.peer(node).is_some_and(|peer| full_disk::has_reported(&peer))
     }
 }

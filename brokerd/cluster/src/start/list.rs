@@ -67,7 +67,6 @@ impl Cluster {
             ("cluster.away.messages", self.shared.core.backlog_count()),
             ("cluster.backlog.messages", sum_of_live_queues(|queue| queue.backlog().count())),
             ("cluster.unstored.messages", sum_of_live_queues(|queue| queue.unstored_count())),
-            ("cluster.unstored.uncopied", self.shared.core.own_copies.uncopied()),
         ]
     }
 }

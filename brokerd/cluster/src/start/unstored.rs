@@ -1,37 +1,19 @@
-//! The broker's interface to the copies of messages that a full disk has refused.
+//! The broker's interface to the copies of messages that a peer's failed store has refused.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use brokerd_base::router::Outbound;
-use mqtt::MessageId;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
-use crate::peering::{own_copies, stop_order};
 
 /// Longer than a store takes to notice free space, and a peer to ask for it.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// `find_unwritten` says for each message whether this node's store may have it only in memory.
-    pub fn watch_overflow(&self, find_unwritten: impl Fn(&[MessageId]) -> Vec<bool> + Send + Sync + 'static) {
-        self.shared.core.find_unwritten.get_or_init(|| Box::new(find_unwritten));
-    }
-
-    /// Returns whether peers have all of this node's own messages that its disk has refused.
-    pub async fn copy_own_messages(&self) -> bool {
-        own_copies::copy_unwritten(&self.shared.core).await
-    }
-
-    /// Call this as the first step of a stop.
-    pub async fn let_full_nodes_stop_first(&self) {
-        stop_order::await_turn(&self.shared.core).await;
-    }
-
-    /// Completes when this node and its peers forget no more copies. After a restart, the repeats of written messages could
-    /// push others out of a queue.
+    /// Completes when this node forgets no more copies. A restart would repeat them.
     pub async fn await_forgotten_copies(&self) {
         let core = &self.shared.core;
         let mut lowest = usize::MAX;
@@ -40,7 +22,6 @@ impl Cluster {
             let mut count = 0;
             for peer in core.all_peers().iter().filter(|peer| peer.is_linked()) {
                 count += core.hot.with_queue(peer.slot, |queue| queue.unstored_count()).0;
-                count += peer.repeats.lock().unwritten_count();
             }
             if count < lowest {
                 lowest = count;
@@ -53,7 +34,7 @@ impl Cluster {
         }
     }
 
-    /// The messages that peers with a full disk have only in memory, with the names and generations of these peers.
+    /// The messages that peers with a failed store have only in memory, with the names and generations of these peers.
     #[must_use]
     pub fn unstored_messages(&self) -> Vec<(Arc<str>, u64, Outbound)> {
         let core = &self.shared.core;

@@ -22,7 +22,6 @@ pub use manage::client_queue::{Purged, QueueError, QueueListing, QueuePage, Queu
 pub use manage::explain::{AccessRequest, Explanation};
 pub use manage::history::{HistoryError, HistoryHandle, HistoryLocation, HistoryMessage};
 pub use manage::import::ImportPause;
-pub use manage::late_refusals::RefusedIds;
 pub use manage::publish::Published;
 pub use manage::redirect_clients::RedirectCursor;
 pub use manage::retained::DeletedPage;

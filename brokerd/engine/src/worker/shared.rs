@@ -17,7 +17,6 @@ use store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::worker::journal::last_deletions::LastDeletions;
-use crate::worker::journal::late_refusals::LateRefusals;
 use crate::worker::journal::transactions::Transactions;
 use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::WorkerMailboxes;
@@ -65,7 +64,6 @@ pub(crate) struct Shared {
     pub(crate) uncommitted_row_bytes: Arc<AtomicUsize>,
     /// See [`super::Workers::has_saved_jobs`].
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
-    pub(crate) late_refusals: Arc<LateRefusals>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,

@@ -9,12 +9,10 @@ use brokerd_base::router;
 use brokerd_base::router::{Matches, OnDelivered, Outbound, Outcome, PeerSet, PeerSlot, Ticket, TicketKind};
 use mqtt::{MessageId, Time};
 use platform::hash::HashMap;
-use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::worker::parts::indexing::PendingSuback;
-use crate::worker::parts::sources::KeepUntil;
 use crate::worker::sessions::table::SessionHandle;
 
 #[derive(Default)]
@@ -107,37 +105,28 @@ struct PendingConfirmations {
 #[derive(Clone, Copy)]
 pub(crate) struct AckToken(pub(crate) u64);
 
-/// The messages that leave their queues if a publication is refused after its routing.
-pub(crate) struct RoutedIds {
-    /// That of the publication's own id.
-    pub(crate) sequence: u64,
-    pub(crate) qos: mqtt::Qos,
-    /// The outputs of its rules, and the ids that the outbox has given to any of them.
-    pub(crate) others: SmallVec<MessageId, 1>,
-}
-
 /// What waits for confirmations by peers, workers or the store.
 pub(crate) enum ConfirmWaiter {
     /// A client's publication.
-    Routed { session: SessionHandle, token: AckToken, since: Instant, is_mqtt3: bool, ids: RoutedIds },
+    Routed { session: SessionHandle, token: AckToken, since: Instant },
     /// A delayed message of this size.
     Delayed { id: MessageId, size: usize },
     /// A will, for which a CONNECT on another node may wait.
-    Will { id: MessageId, until: KeepUntil },
+    Will { id: MessageId },
     /// An operator's message. The sender gets whether all receivers have confirmed it.
     Operator(oneshot::Sender<bool>),
     /// A SUBSCRIBE, until all peers know its routes.
     Suback { session: SessionHandle, suback: Box<PendingSuback> },
     /// A session that has arrived from another node, until all peers know its routes.
     Routes(oneshot::Sender<Outcome>),
-    /// A message from the outbox. `ticket` waits with it. Only an unrepeatable message has `until`.
-    Outbox { id: MessageId, ticket: Option<Ticket>, until: Option<KeepUntil> },
+    /// A message from the outbox. `ticket` waits with it.
+    Outbox { id: MessageId, ticket: Option<Ticket>, is_unrepeatable: bool },
     /// A message without a waiting publisher, such as that of a shared group on its way to another member. The receipt
     /// waits with it.
     Redispatched(Option<Arc<OnDelivered>>),
     /// The last event of a connection. With replicas, a fenced node leaves it to its holder.
-    LastEvent { withdrawal: Arc<OnDelivered>, until: KeepUntil, is_refusable: bool },
-    /// Any other presence event. A full disk keeps it.
+    LastEvent { withdrawal: Arc<OnDelivered>, is_refusable: bool },
+    /// Any other presence event.
     Event,
 }
 
@@ -151,7 +140,6 @@ impl ConfirmWaiter {
             | Self::Redispatched(None)
             | Self::Event => TicketKind::Accepted,
             Self::Redispatched(Some(done)) if done.may_use_reserve() => TicketKind::Backlog,
-            Self::Routed { is_mqtt3: true, .. } => TicketKind::Mqtt3,
             Self::Outbox { ticket, .. } => TicketKind::of(*ticket),
             _ => TicketKind::Refusable,
         }
@@ -207,14 +195,6 @@ impl Turn {
             ConfirmWaiter::LastEvent { withdrawal, is_refusable: true, .. } => Some(withdrawal),
             _ => None,
         })
-    }
-
-    /// Records one more message that is routed for a client's publication.
-    pub(crate) fn add_routed_id(&mut self, ticket: Option<Ticket>, id: MessageId) {
-        let wait = ticket.and_then(|ticket| self.waits.get_mut(&ticket.token));
-        if let Some(PendingConfirmations { waiting: ConfirmWaiter::Routed { ids, .. }, .. }) = wait {
-            ids.others.push(id);
-        }
     }
 
     /// The client that depends on a wait, with the ticket of its own wait.

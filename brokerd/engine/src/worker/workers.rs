@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::worker::journal::last_deletions::LastDeletions;
-use crate::worker::journal::late_refusals::LateRefusals;
 use crate::worker::journal::unconfirmed_wills::UnconfirmedWills;
 use crate::worker::mailbox::{Mail, WorkerMailboxes};
 use crate::worker::parts::delayed::DelayedBudget;
@@ -65,7 +64,6 @@ pub struct Workers {
     pub(crate) is_stopping: Arc<AtomicBool>,
     pub(crate) has_saved_jobs: Arc<AtomicBool>,
     pub(crate) offline: Arc<NodeOfflineCount>,
-    pub(crate) late_refusals: Arc<LateRefusals>,
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,
@@ -101,7 +99,6 @@ impl Workers {
             is_stopping: Arc::default(),
             has_saved_jobs: Arc::default(),
             offline: Arc::default(),
-            late_refusals: Arc::default(),
             queued_wills: Arc::default(),
             superseded: Arc::default(),
             last_deletions: Arc::default(),

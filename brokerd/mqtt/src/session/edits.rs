@@ -1,10 +1,9 @@
 //! Lists and changes the messages of a session from outside the protocol: for operators, and for a store that refuses them.
 
 use super::entry::Entry;
-use super::queue::Queue;
 use super::queue_bound::record_removal;
 use super::subscriptions::Subscriptions;
-use super::{Change, Delivery, DropReason, Dropped, Granted, MessageMeta, Outputs, Session, SessionLimits, Stage};
+use super::{Change, Delivery, DropReason, Dropped, Granted, MessageMeta, Outputs, Session, Stage};
 use crate::Qos;
 
 impl Session {
@@ -55,13 +54,6 @@ impl Session {
     fn staged_entries(&self) -> impl Iterator<Item = (Stage, &Entry)> {
         let in_flight = self.outbound.in_flight.iter().map(|one| (one.stage(), &one.entry));
         in_flight.chain(self.outbound.queue.iter().map(|entry| (Stage::Queued, entry)))
-    }
-
-    /// Puts a dropped message back at its place, even beyond the limits. The store must still have it.
-    pub fn restore_queued(&mut self, seq: u64, delivery: Delivery, limits: &SessionLimits) {
-        let priorities = &limits.queue.priorities;
-        let rank = Queue::rank(delivery.message.topic(), priorities);
-        self.outbound.queue.insert(Entry::new(seq, delivery), rank, priorities);
     }
 
     /// Removes messages of an offline session, also those in flight. `seqs` is sorted.

@@ -233,18 +233,6 @@ impl Queue {
         at
     }
 
-    /// Like [`Self::push`], for a message that may be older than others.
-    pub(super) fn insert(&mut self, place: Entry, rank: Rank, priorities: &Priorities) {
-        let seq = place.seq;
-        self.split_at(seq);
-        self.push(place, rank, priorities);
-        for list in self.lists() {
-            if let Some(place) = list.pop_back_if(|last| last.seq == seq) {
-                list.insert(list.partition_point(|other| other.seq < seq), place);
-            }
-        }
-    }
-
     pub(super) fn push_unranked(&mut self, place: Entry) {
         self.push(place, Rank(None), &Priorities::default());
     }

@@ -20,7 +20,6 @@ mod late_clock;
 mod leave;
 mod modes;
 mod open_store;
-mod overflow;
 mod peer_queues;
 mod persistence;
 mod queue_metrics;
@@ -43,6 +42,7 @@ mod tasks;
 mod tenants;
 pub mod triggers;
 mod undelivered;
+mod unwritten;
 mod upkeep;
 mod user_db;
 mod user_marker;
@@ -112,7 +112,7 @@ pub struct Broker {
     peer_queues: Arc<peer_queues::QueueFile>,
     data: Arc<DataDir>,
     undelivered: undelivered::UndeliveredRows,
-    persisted_copies: overflow::PersistedCopies,
+    persisted_copies: unwritten::PersistedCopies,
     tasks: TaskTracker,
     upkeep: CancellationToken,
     drain: Drain,

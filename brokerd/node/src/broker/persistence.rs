@@ -8,7 +8,7 @@ use brokerd_base::retain::{self, Change, Content, Retained, RetainedWriter};
 use brokerd_base::time::{NodeClock, Reading};
 use brokerd_engine::worker::{Restored, Workers};
 use brokerd_handoff::Handoff;
-use store::{Batch, Claim, OVERFLOW_NOTE, Op, SessionHead, Stamp, Store, StoreError, Survives};
+use store::{Batch, Claim, Op, REPEATS_NOTE, SessionHead, Stamp, Store, StoreError, Survives};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -33,11 +33,11 @@ pub(super) async fn restore(base: &NodeParts, has_replicas: bool, is_clustered: 
     // its database has no other nodes, only former names.
     let owns_all = !store.caps().is_shared || base.ownership.is_some() && !is_clustered;
     load_sessions(base, store, owns_all, &mut restored).await?;
-    if store.notes().await?.contains(&OVERFLOW_NOTE) {
+    if store.notes().await?.contains(&REPEATS_NOTE) {
         store.index_queues(restored.iter().flat_map(|one| &one.sessions).collect()).await;
         // While the disk is full, peers may keep their copies.
         if !store.is_out_of_room() {
-            let _ = store.submit(Batch { ops: vec![Op::DropNote(OVERFLOW_NOTE.key())], done: Box::new(|_| ()) });
+            let _ = store.submit(Batch { ops: vec![Op::DropNote(REPEATS_NOTE.key())], done: Box::new(|_| ()) });
         }
     }
     let delayed = load_delayed(base, store, owns_all, &mut restored).await?;
@@ -198,10 +198,6 @@ impl RetainedWriter for RetainedStoreWriter {
 
     fn is_full(&self) -> bool {
         self.store.is_out_of_room()
-    }
-
-    fn is_down(&self) -> bool {
-        matches!(self.store.state(), store::State::Down(_))
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn remove_stale(config: &Config, base: &NodeParts) -> anyhow::R
     }
     if let Some(store) = &base.store {
         let mut notes = store.notes().await?;
-        notes.retain(|note| *note != store::OVERFLOW_NOTE);
+        notes.retain(|note| *note != store::REPEATS_NOTE);
         if !notes.is_empty() {
             let rows = UndeliveredRows::new(base).of_notes(&notes);
             tracing::warn!(

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::modes::{Inventory, Member};
 use super::stalled_store::unless_store_stalls;
-use super::{Broker, STOP_DEADLINE, last_wills, overflow, persistence, undelivered};
+use super::{Broker, STOP_DEADLINE, last_wills, persistence, undelivered, unwritten};
 
 /// A peer that has just returned takes seconds for a full `cluster.offline_queue`.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,6 @@ impl Broker {
             }
         };
         let announce = async {
-            cluster.let_full_nodes_stop_first().await;
             // A timeout only causes duplicates.
             let _ = timeout(BACKLOG_TIMEOUT, cluster.await_forgotten_copies()).await;
             cluster.set_stops_soon();
@@ -35,7 +34,7 @@ impl Broker {
         // A peer that stops too must learn of this stop at once. Otherwise it ends without waiting for these wills.
         tokio::join!(announce, store_wills);
         member.announce_stop();
-        self.persist_unstored().await; // a full peer may stop before this node
+        self.persist_unstored().await; // a peer with a failed store may stop before this node
         let must_drain = !limit.is_zero() && !ClusterRegistry::is_alone(&*cluster.claims());
         if must_drain && !self.drain.complete_within(limit).await && !cluster.successors().is_empty() {
             tracing::warn!(
@@ -104,9 +103,8 @@ impl Broker {
             cluster.exchange_last_wills(self.workers.disconnect_clients()).await;
         }
         let mut is_in_time = no_reload.is_ok();
-        let mut is_overflow_copied = false;
         if let Some(has_no_sessions) = unless_store_stalls(self.store.as_deref(), self.stop_workers()).await {
-            let peers = timeout(STOP_DEADLINE, self.send_last_messages(&mut is_overflow_copied)).await;
+            let peers = timeout(STOP_DEADLINE, self.send_last_messages()).await;
             is_in_time &= peers == Ok(true) && self.stop_cluster(has_no_sessions).await;
         } else {
             is_in_time = false;
@@ -120,30 +118,27 @@ impl Broker {
                 handoff.replicate_last_jobs(self.workers.has_saved_jobs()).await;
             }
         }
-        let mut unwritten = 0;
         if let Some(cluster) = &self.cluster {
-            unwritten += self.peer_queues.save(cluster, self.store.as_deref()).await;
+            lost.add_unwritten(self.peer_queues.save(cluster, self.store.as_deref()).await);
         }
         if let Some(store) = self.store.as_ref().filter(|store| store.caps().is_shared) {
             self.undelivered.save(self.cluster.as_ref(), store, self.workers.take_unconfirmed_wills().await).await;
         }
-        if let Some(store) = self.store.as_ref().filter(|_| !is_overflow_copied) {
-            unwritten += overflow::await_space(store).await;
-        }
+        let is_written = match &self.store {
+            Some(store) => unwritten::await_space(store).await,
+            None => true,
+        };
         // A stall only causes duplicates.
-        unless_store_stalls(self.store.as_deref(), self.workers.delete_published_wills(is_overflow_copied)).await;
-        lost.add_unwritten(unwritten);
-        lost.check_empty()
+        unless_store_stalls(self.store.as_deref(), self.workers.delete_published_wills()).await;
+        lost.check_empty()?;
+        is_written.ok_or_else(|| "this node has stopped without saving all its data: the disk has no space".to_owned())
     }
 
     /// Returns false if this node must end as in a crash.
-    async fn send_last_messages(&self, is_overflow_copied: &mut bool) -> bool {
+    async fn send_last_messages(&self) -> bool {
         let Some(member) = &self.member else { return true };
         let cluster = &member.cluster;
-        if let Some(store) = &self.store {
-            *is_overflow_copied = overflow::copy_to_peers(cluster, store).await;
-        }
-        if !*is_overflow_copied && self.has_unstored_wills(cluster) {
+        if self.has_unstored_wills(cluster) {
             tracing::warn!("the store lacks the last wills: ending as in a crash, so that peers repeat them");
             cluster.drain().await;
             return false;
@@ -174,7 +169,7 @@ impl Broker {
         self.workers.stop_and_keep_wills().await;
         // If no other node can take over the store, the wills stay until the messages for the peers are safe too.
         if self.handoff().is_some() || self.store.as_ref().is_some_and(|store| store.caps().is_shared) {
-            self.workers.delete_published_wills(false).await;
+            self.workers.delete_published_wills().await;
         }
         if let Some(store) = &self.store
             && let Err(error) = persistence::flush(store).await

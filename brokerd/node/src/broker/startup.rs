@@ -20,8 +20,6 @@ use tokio_util::task::TaskTracker;
 
 use super::bridging::{self, Orphans};
 use super::checkup::Checkup;
-use super::handover::evictions::delete_dropped_messages;
-use super::handover::retraction::retract_late_refusals;
 use super::import::Importer;
 use super::import::at_start::PendingImport;
 use super::late_clock::LateClock;
@@ -36,8 +34,8 @@ use super::tenants::unisolated;
 use super::undelivered::UndeliveredRows;
 use super::user_marker::UserMarker;
 use super::{
-    Broker, NodeParts, Origin, StartOptions, clustered, glue, last_wills, overflow, persistence, replicas, scale_in,
-    tasks, tenants, user_db,
+    Broker, NodeParts, Origin, StartOptions, clustered, glue, last_wills, persistence, replicas, scale_in, tasks,
+    tenants, unwritten, user_db,
 };
 
 /// The bound addresses. Only the health endpoint answers yet.
@@ -127,7 +125,7 @@ pub(super) async fn start(
         peer_queues: core.peer_queues,
         data: base.data.clone(),
         undelivered: UndeliveredRows::new(&base),
-        persisted_copies: overflow::PersistedCopies::default(),
+        persisted_copies: unwritten::PersistedCopies::default(),
         tasks,
         upkeep: features.upkeep.clone(),
         drain: features.drain.clone(),
@@ -139,9 +137,6 @@ pub(super) async fn start(
         stored_config,
         status: management.status.clone(),
     };
-    if let (Some(cluster), Some(store)) = (&broker.cluster, &broker.store) {
-        overflow::connect(cluster, store);
-    }
     if broker.cluster.is_some() {
         waiting(&broker);
     }
@@ -342,10 +337,6 @@ async fn start_tasks(
     let set_aside = this_node.watch_set_aside(base.data.path(), base.alarms.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(set_aside)));
     let handover = core.member.as_ref().map(|member| member.handover.clone());
-    let retracting = retract_late_refusals(base.workers.clone(), handover.clone());
-    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(retracting)));
-    let deleting = delete_dropped_messages(base.workers.clone(), handover.clone());
-    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(deleting)));
     let merging = handover.unwrap_or_else(|| Handover::new(base, None)).merge_superseded(base.alarms.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(merging)));
     if core.member.is_some() {

@@ -45,12 +45,6 @@ fn store_alarm(store: &Store, place: &Path) -> Option<AlarmCause> {
             } else {
                 let place = place.display().to_string();
                 let cure = format!("Free more than `persistence.disk.reserve` on the file system of {place}");
-                let cure = match store.has_overflow() {
-                    true => {
-                        format!("{cure}. Do that before you restart the node, which has some messages only in memory")
-                    }
-                    false => cure,
-                };
                 (cure, command_with_name("df -h", &place, "df -h"))
             };
             let what = Description::new(

@@ -1,12 +1,13 @@
-//! Decides which additions of a commit the store has space for. Changes that add nothing are always applied.
+//! Decides which additions of a commit the store has space for. Changes that add nothing are always applied. Accepted
+//! messages are never refused: if they do not fit, the disk has failed.
 
 use super::disk::space::DiskSpace;
 use super::engine::Engine;
+use crate::StoreError;
 use crate::backend::Claim;
 use crate::op::{Body, Entry, Op};
 use crate::reserve::{
-    added_bytes, adds_only_unrepeatable, is_deletion, may_use_reserve, may_use_whole_reserve, may_use_working_space,
-    moves_will,
+    added_bytes, is_deletion, may_use_reserve, may_use_whole_reserve, may_use_working_space, must_fit,
 };
 
 /// About the rows of a new session, without the three copies of its client id.
@@ -24,19 +25,28 @@ impl<'a> Admission<'a> {
         let space = engine.space();
         let budget = if engine.has_space() { space.map_or(u64::MAX, DiskSpace::commit_budget) } else { 0 };
         // These are never refused, so the other changes must leave space for them.
-        let certain =
-            batches.iter().flat_map(|ops| ops.iter()).filter(|op| matches!(op, Op::PutNote(_)) || moves_will(op));
+        let certain = batches.iter().flat_map(|ops| ops.iter()).filter(|op| matches!(op, Op::PutNote(_)));
         Self { space, budget, admitted: certain.map(|op| op.size() as u64).sum() }
     }
 
     /// Whether the additions of a batch are applied.
-    pub(super) fn admit(&mut self, ops: &[Op]) -> bool {
+    pub(super) fn admit(&mut self, ops: &[Op]) -> Result<bool, StoreError> {
         let bytes = added_bytes(ops);
-        let fits = bytes == 0 || self.admitted + bytes <= self.budget || self.admit_to_reserve(ops, bytes);
+        let mut fits = bytes == 0 || self.admitted + bytes <= self.budget;
+        if !fits && let Some(space) = self.space.filter(|_| must_fit(ops)) {
+            space.refresh();
+            fits = self.admitted + bytes <= space.commit_budget() || space.use_allowance(bytes);
+            if !fits {
+                return Err(StoreError::Unavailable(
+                    "its disk has no space for accepted messages: free some space".into(),
+                ));
+            }
+        }
+        fits = fits || self.admit_to_reserve(ops, bytes);
         if fits {
             self.admitted += bytes;
         }
-        fits
+        Ok(fits)
     }
 
     fn admit_to_reserve(&self, ops: &[Op], bytes: u64) -> bool {
@@ -53,9 +63,6 @@ impl<'a> Admission<'a> {
         };
         if ops.iter().all(is_small) || may_use_working_space(ops) {
             return space.admit_to_reserve(bytes);
-        }
-        if adds_only_unrepeatable(ops) {
-            return self.admitted + bytes <= space.commit_budget();
         }
         may_use_reserve(ops) && self.admitted + bytes <= space.budget_with_half_of_reserve()
     }

@@ -17,7 +17,7 @@ use crate::legacy::Form;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
-use crate::reserve::{drop_of_predecessor, ends_with_replaced_will, moves_will};
+use crate::reserve::{drop_of_predecessor, ends_with_replaced_will};
 
 /// Up to this size, a range is removed without reading which entries exist.
 const MAX_BLIND_DELETE_RANGE: u64 = 64;
@@ -44,7 +44,9 @@ struct Commit<'a, E: Engine> {
 impl<E: Engine> Embedded<E> {
     pub(super) fn apply_all(&self, batches: &[&[Op]], is_durable: bool) -> Result<Vec<Outcome>, StoreError> {
         let mut live = self.index.lock();
+        // A failure must precede the first change of the index.
         let mut admission = Admission::new(&self.engine, batches);
+        let admitted: Vec<bool> = batches.iter().map(|ops| admission.admit(ops)).collect::<Result<_, _>>()?;
         let mut commit = Commit {
             engine: &self.engine,
             index: &mut live,
@@ -58,7 +60,8 @@ impl<E: Engine> Embedded<E> {
             scratch: Vec::new(),
             has_refused: false,
         };
-        let outcomes = batches.iter().map(|ops| commit.add(ops, admission.admit(ops))).collect::<Result<_, _>>()?;
+        let outcomes =
+            batches.iter().zip(admitted).map(|(ops, has_room)| commit.add(ops, has_room)).collect::<Result<_, _>>()?;
         let batch = commit.finish();
         self.engine.commit(batch, is_durable)?;
         self.update_stats(&live);
@@ -80,7 +83,7 @@ impl<E: Engine> Commit<'_, E> {
             if is_unreceived && matches!(op, Op::Received { .. }) {
                 continue;
             }
-            if !has_room && op.grows() && !moves_will(op) {
+            if !has_room && op.grows() {
                 outcome.is_full = true;
                 self.drop_predecessor(op)?;
                 continue;

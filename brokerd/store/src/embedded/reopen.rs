@@ -187,12 +187,6 @@ impl Backend for ReopeningDisk {
         self.space.budget_with_half_of_reserve()
     }
 
-    fn space_with_reserve(&self, wanted: u64) -> u64 {
-        self.space.use_overflow_ballast(wanted);
-        self.space.refresh();
-        self.space.commit_budget()
-    }
-
     fn copies(&self) -> Option<&Arc<Outgoing>> {
         Some(&self.outgoing)
     }

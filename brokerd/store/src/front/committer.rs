@@ -10,13 +10,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::pace::Pace;
 use super::queue::{Item, Queue, ReplyTx, Work};
-use super::queued_ids::OVERFLOW_NOTE;
 use super::unwind::catch_panic;
 use super::{Batch, Commit, Settings};
 use crate::backend::{Backend, Claim, Claimed, MAX_CLAIMS};
 use crate::error::{State, StoreError};
 use crate::op::{Op, Outcome};
-use crate::reserve::queues_unrepeatable;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,10 +45,7 @@ pub(super) struct Committer {
     pub(super) fatal: Option<StoreError>,
     /// Whether the last maintenance step failed. The failure was already logged.
     cleanup_failed: bool,
-    /// A shared store has no overflow, because other nodes would not see it.
     is_shared: bool,
-    /// Whether the store has got the [`OVERFLOW_NOTE`] for the present overflow.
-    is_overflow_noted: bool,
     /// Whether the last work was a successful commit, which a flush need not repeat.
     has_just_committed: bool,
 }
@@ -58,16 +53,7 @@ pub(super) struct Committer {
 impl Committer {
     pub(super) fn new(queue: Arc<Queue>, backend: Arc<dyn Backend>, settings: Settings) -> Self {
         let is_shared = backend.caps().is_shared;
-        Self {
-            queue,
-            backend,
-            settings,
-            fatal: None,
-            cleanup_failed: false,
-            is_shared,
-            is_overflow_noted: false,
-            has_just_committed: false,
-        }
+        Self { queue, backend, settings, fatal: None, cleanup_failed: false, is_shared, has_just_committed: false }
     }
 
     pub(super) async fn run(mut self) {
@@ -85,9 +71,7 @@ impl Committer {
                 pace.record_commit(Instant::now());
                 self.process(items).await;
             }
-            let has_written = self.has_overflow() && Box::pin(self.write_overflow()).await;
-            self.is_overflow_noted = self.is_overflow_noted && self.has_overflow();
-            let is_tidy = self.fatal.is_some() || !self.maintain().await && !has_written;
+            let is_tidy = self.fatal.is_some() || !self.maintain().await;
             self.queue.set_busy(false);
             if is_idle && is_tidy {
                 self.wait_for_work().await;
@@ -114,7 +98,7 @@ impl Committer {
     async fn wait_for_work(&mut self) {
         let wake = self.queue.wake.notified(); // work that arrived since `take` has left a permit
         let is_away = self.fatal.is_none() && (self.backend.is_full() || self.queue.state() != State::Ok);
-        if !is_away && !self.has_overflow() {
+        if !is_away {
             return wake.await;
         }
         if tokio::time::timeout(PROBE_INTERVAL, wake).await.is_err() {
@@ -170,8 +154,7 @@ impl Committer {
             return;
         }
         let mut result = Ok(());
-        if !is_flushed || self.has_overflow() || self.fatal.is_some() {
-            while self.has_overflow() && Box::pin(self.write_overflow()).await {}
+        if !is_flushed || self.fatal.is_some() {
             let is_durable = self.settings.commit != Commit::None;
             result = self.call_backend(|| self.backend.apply(&[&[]], is_durable)).await.map(drop);
             self.update_state(result.as_ref().err());
@@ -213,21 +196,9 @@ impl Committer {
         let _ = answer.send(result); // the caller may have gone
     }
 
-    async fn commit(&mut self, mut group: Vec<Batch>) {
+    async fn commit(&mut self, group: Vec<Batch>) {
         if group.is_empty() {
             return;
-        }
-        if self.has_overflow() {
-            let mut overflow = self.queue.overflow.lock();
-            // After a crash, these notes would hide the replay of the unwritten messages.
-            group.iter_mut().for_each(|batch| batch.ops.retain(|op| !op.is_watermark() && !overflow.defers(op)));
-        }
-        // Their sources or copies outlast this commit even if they fit, so a crash repeats them.
-        if !self.is_shared
-            && self.backend.is_full()
-            && let Some(batch) = group.iter_mut().find(|batch| queues_unrepeatable(&batch.ops))
-        {
-            batch.ops.push(Op::PutNote(Box::new(OVERFLOW_NOTE)));
         }
         let ops: Vec<&[Op]> = group.iter().map(|batch| &*batch.ops).collect();
         let result = self.apply(&ops).await;
@@ -239,9 +210,6 @@ impl Committer {
                 for batch in group {
                     let outcome = outcomes.next().unwrap_or_default();
                     self.count_outcome(&outcome);
-                    if !self.is_shared {
-                        self.queue.overflow.lock().on_commit(&batch.ops, &outcome);
-                    }
                     let done = batch.done;
                     match self.backend.copies() {
                         Some(copies) => {
@@ -260,35 +228,6 @@ impl Committer {
                 group.into_iter().for_each(|batch| (batch.done)(Err(error.clone())));
             }
         }
-    }
-
-    fn has_overflow(&self) -> bool {
-        self.fatal.is_none() && !self.queue.overflow.lock().is_empty()
-    }
-
-    /// Returns whether it has written anything.
-    async fn write_overflow(&mut self) -> bool {
-        // Each page repeats the note, because the end of a load deletes it.
-        let note = Op::PutNote(Box::new(OVERFLOW_NOTE));
-        let note_bytes = note.size() as u64;
-        let wanted = self.queue.overflow.lock().next_page_bytes();
-        let wanted = if wanted == 0 { 0 } else { wanted + note_bytes };
-        let space = self.backend.space_with_reserve(wanted).saturating_sub(note_bytes);
-        // A backlog leaves the last space to wills, because its sender can store it.
-        let backlog_space = self.backend.space_for_due_messages().min(space);
-        let mut ops = self.queue.overflow.lock().next_page(space, backlog_space);
-        if ops.is_empty() && self.is_overflow_noted {
-            return false;
-        }
-        ops.push(note);
-        ops.push(Op::use_whole_reserve());
-        let is_written = self.apply(&[&ops]).await.is_ok_and(|outcomes| outcomes.iter().all(|one| !one.is_full));
-        if is_written {
-            self.is_overflow_noted = true;
-            let _no_readers = self.queue.overflow_readers.write().await;
-            self.queue.overflow.lock().on_written(&ops);
-        }
-        is_written
     }
 
     async fn maintain(&mut self) -> bool {

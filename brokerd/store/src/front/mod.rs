@@ -4,7 +4,6 @@
 mod arrivals;
 mod committer;
 mod counters;
-pub(crate) mod overflow;
 mod pace;
 mod queue;
 pub(crate) mod queued_ids;
@@ -251,6 +250,24 @@ impl Store {
     pub fn state(&self) -> State {
         let state = self.queue.state();
         if state == State::Ok && self.backend.is_full() { State::Full } else { state }
+    }
+
+    /// See [`crate::Backend::is_nearly_full`].
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.backend.is_nearly_full()
+    }
+
+    /// Whether the queue is a quarter full. At half of it, all publishers have to pause.
+    #[must_use]
+    pub fn is_falling_behind(&self) -> bool {
+        self.queue.is_quarter_full()
+    }
+
+    /// A store that is down has its last changes only in its queue.
+    #[must_use]
+    pub fn may_lack_changes(&self) -> bool {
+        self.queue.state() != State::Ok
     }
 
     #[must_use]

@@ -7,7 +7,6 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::counters::Counters;
-use super::overflow::Overflow;
 use super::queued_ids::QueuedIds;
 use super::spare_space::SpareSpace;
 use super::{Batch, Settings};
@@ -98,9 +97,6 @@ pub(super) struct Queue {
     settings: Settings,
     pub(super) wake: Notify,
     pub(super) counters: Counters,
-    pub(super) overflow: Mutex<Overflow>,
-    /// Reads share it. The committer takes it to remove written entries from `overflow`, so that no read misses them.
-    pub(super) overflow_readers: tokio::sync::RwLock<()>,
     pub(super) queued_ids: QueuedIds,
     pub(super) spare_space: SpareSpace,
 }

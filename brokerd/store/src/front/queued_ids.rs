@@ -1,5 +1,4 @@
-//! The messages in the loaded queues of a store that had an overflow. Peers and sources repeat them, although some were
-//! written. Second copies could push other messages out of a nearly full queue.
+//! The messages in the loaded queues of a store that expects repeats, because a stop has stored messages for other nodes.
 //! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
 use std::collections::BTreeMap;
@@ -16,8 +15,8 @@ use crate::error::StoreError;
 use crate::note::Note;
 use crate::record::Sid;
 
-/// Says that the store has had an overflow since it was loaded, or has copies for another store. No message has this id.
-pub const OVERFLOW_NOTE: Note = Note::Receipt(MessageId { origin: 0, worker: 4, sequence: 0 }, 0);
+/// Says that the store has copies for another store, whose replay reaches its own sessions too. No message has this id.
+pub const REPEATS_NOTE: Note = Note::Receipt(MessageId { origin: 0, worker: 4, sequence: 0 }, 0);
 
 /// A peer with copies may start later than this node.
 const LIFETIME: Duration = Duration::from_secs(3_600);
@@ -74,7 +73,7 @@ impl Store {
         ids.has_stores.load(Relaxed).then_some(ids)
     }
 
-    /// Call this for the sessions of a store with the [`OVERFLOW_NOTE`], before they get messages.
+    /// Call this for the sessions of a store with the [`REPEATS_NOTE`], before they get messages.
     pub async fn index_queues(&self, sessions: Vec<&SessionHead>) {
         match read_queues(self, sessions).await {
             Ok(loaded) => self.queue.queued_ids.update(|stores| stores.push(loaded)),

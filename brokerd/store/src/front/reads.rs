@@ -7,8 +7,8 @@ use mqtt::MessageId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::unwind::catch_panic;
-use super::{Store, closed, overflow};
-use crate::backend::{Backend, Delayed, LIST_BYTES, Page, Retained, SessionHead, Stored, Waiting};
+use super::{Store, closed};
+use crate::backend::{Backend, Delayed, Page, Retained, SessionHead, Stored, Waiting};
 use crate::error::StoreError;
 use crate::record::{SessionRecord, Sid, UnixMillis};
 
@@ -82,22 +82,11 @@ impl Store {
     /// See [`crate::Backend::fetch`].
     pub async fn fetch(&self, sid: Sid, after: u64, max_n: usize, max_bytes: usize) -> Result<Vec<Stored>, StoreError> {
         let backend = self.backend.clone();
-        let queue = self.queue.clone();
-        let read = async move {
-            let _reading = queue.overflow_readers.read().await;
-            let mut page = backend.fetch(sid, after, max_n, max_bytes).await?;
-            let unwritten = queue.overflow.lock().fetch(sid, after, max_n);
-            overflow::merge(&mut page, unwritten, max_n, max_bytes);
-            Ok(page)
-        };
-        self.reads.run(read).await
+        self.reads.run(async move { backend.fetch(sid, after, max_n, max_bytes).await }).await
     }
 
     /// See [`crate::Backend::list`].
     pub async fn list(&self, sid: Sid, after: u64, max_n: usize) -> Result<Vec<Waiting>, StoreError> {
-        if self.queue.overflow.lock().has_entries(sid) {
-            return Ok(self.fetch(sid, after, max_n, LIST_BYTES).await?.iter().map(Waiting::from).collect());
-        }
         let backend = self.backend.clone();
         self.reads.run(async move { backend.list(sid, after, max_n).await }).await
     }
@@ -116,18 +105,12 @@ impl Store {
         with_queues: bool,
     ) -> Result<Page<SessionHead, Sid>, StoreError> {
         let backend = self.backend.clone();
-        let queue = self.queue.clone();
         let read = async move {
-            let _reading = queue.overflow_readers.read().await;
             let mut page = backend.scan_sessions(after, limit, with_queues).await?;
             for head in page.items.iter_mut().filter(|_| with_queues) {
-                let has_unwritten = queue.overflow.lock().has_entries(head.sid);
-                if head.tail.is_some()
-                    && (has_unwritten || head.record.as_ref().is_some_and(SessionRecord::needs_whole_queue))
-                {
+                if head.record.as_ref().is_some_and(SessionRecord::needs_whole_queue) {
                     list_tail(&*backend, head).await?;
                 }
-                queue.overflow.lock().complete_queue(head);
             }
             Ok(page)
         };

@@ -89,7 +89,10 @@ impl Committer {
             self.queue.set_retry_error(Some(&error));
             if is_late {
                 self.queue.run_late_callbacks();
-                failures = if catch_panic(self.backend.probe()).await.flatten().is_ok() { failures + 1 } else { 0 };
+                // A full disk answers, but takes the commit only once it has space.
+                let lacks_space = !self.backend.caps().is_shared && self.backend.is_full();
+                let is_working = !lacks_space && catch_panic(self.backend.probe()).await.flatten().is_ok();
+                failures = if is_working { failures + 1 } else { 0 };
                 if failures >= MAX_FAILURES {
                     self.queue.set_retry_error(None);
                     return Err(refused(&error.to_string()));

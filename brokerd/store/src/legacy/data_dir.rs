@@ -13,6 +13,7 @@ pub fn remove_leftovers(data_dir: &Path) {
     if fs::remove_dir(data_dir.join(ROLLBACK_GUARD)).is_ok() {
         let _ = fs::remove_dir(data_dir.join("calendar"));
     }
+    let _ = fs::remove_file(data_dir.join("store/overflow-ballast"));
     // Release 0.2.0 numbered its replicas from the start of its process. A longer number is more likely a date.
     let copies = data_dir.join("copies");
     let is_replica = |name: &str| name.len() < 6 && name.bytes().all(|byte| byte.is_ascii_digit());

@@ -5,13 +5,14 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use tests::cluster::{Cluster, metric, wait_for_states};
+use tests::cluster::{Cluster, wait_for_states};
 use tests::node::{Node, NodeOptions, mounts_are_allowed};
 use tests::packet::{Connect, PublishOut, Version, Will, subscribe};
 use tests::raw::Raw;
 use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
+use super::unrepeatable::wait_for_failure;
 use super::{disk_options, fill_disk};
 use crate::lost_node::wait_for_replicas;
 
@@ -432,9 +433,8 @@ async fn pair_with_unstored_backlog(volume: &Volume) -> Cluster {
     let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
     queue_pictures_for_down_node(full, other).await;
     fill_disk(&volume.path, 7 << 20);
-    full.restart().await;
-    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
-    assert!(metric(full, "store.batches.refused_no_room").await > 0);
+    full.respawn();
+    wait_for_failure(full).await;
     cluster
 }
 
@@ -447,51 +447,28 @@ async fn assert_gets_backlog(node: &Node, number: usize) {
 }
 
 #[tokio::test]
-async fn backlog_beyond_the_reserve_is_delivered_here_and_after_a_move() {
-    let Some(volume) = Volume::mount() else { return };
-    let cluster = pair_with_unstored_backlog(&volume).await;
-    assert_gets_backlog(&cluster.nodes[0], 0).await;
-    assert_gets_backlog(&cluster.nodes[1], 1).await;
-    wait_for_gauge(&cluster.nodes[1], "cluster.unstored.messages", |count| count == 0).await;
-}
-
-#[tokio::test]
-async fn backlog_beyond_the_reserve_outlives_a_crash_and_is_stored_later() {
+async fn backlog_beyond_the_reserve_waits_for_space() {
     let Some(volume) = Volume::mount() else { return };
     let mut cluster = pair_with_unstored_backlog(&volume).await;
     let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
-    full.kill9();
-    full.restart().await;
-    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
     wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
+    let refused = other.ctl().run(&["cluster", "leave"]).await;
+    assert!(refused.stderr.contains("that `n1` has not stored yet"), "{}", refused.stderr);
     std::fs::remove_file(volume.path.join("filler")).unwrap();
     wait_for_gauge(other, "cluster.unstored.messages", |count| count == 0).await;
-    full.kill9();
-    full.restart().await;
-    assert_gets_backlog_in_any_order(full).await;
-}
-
-#[tokio::test]
-async fn restarted_sender_pushes_no_part_of_its_backlog_out_of_a_queue() {
-    let Some(volume) = Volume::mount() else { return };
-    let mut cluster = pair_with_unstored_backlog(&volume).await;
-    let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
-    other.terminate().await;
-    other.restart().await;
-    wait_for_gauge(other, "cluster.unstored.messages", |count| count > 0).await;
-    wait_for_gauge(other, "cluster.away.messages", |count| count == 0).await;
+    full.wait_until_ready().await;
     assert_gets_backlog(full, 0).await;
 }
 
 #[tokio::test]
-async fn node_with_the_copy_of_an_unstored_backlog_cannot_leave() {
+async fn backlog_beyond_the_reserve_outlives_a_crash() {
     let Some(volume) = Volume::mount() else { return };
-    let cluster = pair_with_unstored_backlog(&volume).await;
-    let refused = cluster.nodes[1].ctl().run(&["cluster", "leave"]).await;
-    assert!(refused.stderr.contains("that `n1` has not stored yet"), "{}", refused.stderr);
+    let mut cluster = pair_with_unstored_backlog(&volume).await;
+    let full = &mut cluster.nodes[0];
+    full.kill9();
     std::fs::remove_file(volume.path.join("filler")).unwrap();
-    wait_for_gauge(&cluster.nodes[1], "cluster.unstored.messages", |count| count == 0).await;
-    cluster.nodes[1].ctl().run(&["cluster", "leave"]).await.ok();
+    full.restart().await;
+    assert_gets_backlog_in_any_order(full).await;
 }
 
 /// A crash may repeat and reorder the messages that were not stored.
@@ -515,13 +492,7 @@ async fn moved_session_reads_a_log_again_that_its_node_could_not_store() {
     viewer(full, 0).await.disconnect().await;
     fill_disk(&volume.path, 7 << 20);
     sender.restart().await;
-    eventually(MAX_WAIT, "several pages are refused", async || {
-        match metric(full, "store.batches.refused_no_room").await {
-            3.. => Ok(()),
-            count => Err(count.to_string()),
-        }
-    })
-    .await;
+    wait_for_failure(full).await;
     full.kill9();
     std::fs::remove_file(volume.path.join("filler")).unwrap();
     full.restart().await;

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use tests::cluster::{Cluster, metric, routes};
 use tests::node::{Node, NodeOptions};
-use tests::packet::{Connect, PublishOut, Version, acknowledge, property_u16};
+use tests::packet::{Connect, PublishOut, Version, property_u16};
 use tests::raw::Raw;
-use tests::read::Packet;
 use tests::wait::{MAX_WAIT, eventually};
 
 use super::bystanders::{FREE_BYTES, RESERVE, fill_up_to_the_reserve, subscribe_and_leave};
@@ -16,7 +15,6 @@ use super::{fill_disk, hide_tables, restore_tables};
 use crate::lost_node::wait_for_replicas;
 
 const RECEIVE_MAXIMUM: u8 = 0x21;
-const PUBREL: u8 = 0x62;
 const GROUP: &str = "$share/g/commands";
 const REFUSED_MOVES: &str = "messages.shared.moves.refused";
 const QUEUE_DEPTH: u32 = 20;
@@ -70,20 +68,6 @@ async fn is_accepted_from_mqtt3(node: &Node, topic: &str, payload: &[u8]) -> boo
     let mut publisher = Raw::connect(node.mqtt(), &Connect::v311("mqtt3")).await;
     publisher.send(&PublishOut::new(topic, payload, 1, 1).encode(Version::V311)).await;
     publisher.next_packet().await.is_some()
-}
-
-async fn is_accepted(publisher: &mut Raw, topic: &str, payload: &[u8], qos: u8) -> bool {
-    let id = publisher.next_packet_id();
-    publisher.send(&PublishOut::new(topic, payload, qos, id).encode(Version::V5)).await;
-    match publisher.expect().await {
-        Packet::Puback(_, 0) => true,
-        Packet::Pubrec(_, 0) => {
-            publisher.send(&acknowledge(PUBREL, id)).await;
-            matches!(publisher.expect().await, Packet::Pubcomp(..))
-        }
-        Packet::Puback(_, 0x97) | Packet::Pubrec(_, 0x97) => false,
-        other => panic!("{other:?}"),
-    }
 }
 
 /// Leaves an offline session with a nearly full queue, and returns the publisher.
@@ -164,92 +148,6 @@ async fn messages_in_transit_to_a_disk_that_fills_leave_no_entry() {
 }
 
 #[tokio::test]
-async fn message_in_transit_to_a_disk_that_fills_leaves_the_queues_of_a_healthy_node() {
-    for (replicas, sender) in [("0", 0), ("0", 1), ("1", 1)] {
-        let Some(volume) = Volume::mount() else { return };
-        let cluster = start(&volume, replicas).await;
-        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
-        join_offline(full, "device", "commands").await;
-        join_offline(healthy, "bystander", "commands").await;
-        let mut publisher = Raw::connect(cluster.nodes[sender].mqtt(), &Connect::v5("publisher")).await;
-        fill_disk(&volume.path, FREE_BYTES);
-        let mut accepted = 0;
-        while publisher.try_publish("commands", &[0; 10_000]).await != 0x97 {
-            accepted += 1;
-        }
-        eventually(MAX_WAIT, "only the accepted messages are queued", async || {
-            let session = healthy.ctl().run(&["sessions", "show", "bystander"]).await.ok();
-            if session["queued_msgs"] == accepted { Ok(()) } else { Err(format!("{accepted}: {session}")) }
-        })
-        .await;
-    }
-}
-
-#[tokio::test]
-async fn burst_in_transit_to_a_disk_that_fills_pushes_out_no_accepted_message() {
-    const BURST: u16 = 30;
-    for (replicas, bystander, sender) in [("0", 1, 1), ("1", 1, 1), ("0", 1, 0), ("0", 0, 1)] {
-        let Some(volume) = Volume::mount() else { return };
-        let cluster = start(&volume, replicas).await;
-        let full = &cluster.nodes[0];
-        join_offline(full, "device", "commands/late").await;
-        add_bystander(&cluster.nodes[bystander]).await;
-        let mut publisher = Raw::connect(cluster.nodes[sender].mqtt(), &Connect::v5("burst")).await;
-        let encode = |id| PublishOut::new("commands/late", &vec![0; 50_000], 1, id).encode(Version::V5);
-        fill_disk(&volume.path, 0);
-        publisher.send(&(1..=BURST).flat_map(encode).collect::<Vec<u8>>()).await;
-        let mut accepted = 0;
-        for _ in 0..BURST {
-            accepted += u32::from(matches!(publisher.expect().await, Packet::Puback(_, 0)));
-        }
-        let allowed_drops = (ACCEPTED + accepted).saturating_sub(QUEUE_DEPTH);
-        assert!(allowed_drops < ACCEPTED / 2, "the disk has taken {accepted} messages");
-        let node = &cluster.nodes[bystander];
-        eventually(MAX_WAIT, "the dropped messages are back", async || {
-            let dropped = metric(node, "delivery.dropped.queue_full").await;
-            let is_back = dropped <= allowed_drops.into() || metric(node, "delivery.restored").await > 0;
-            if is_back { Ok(()) } else { Err(format!("{dropped} are dropped")) }
-        })
-        .await;
-        let mut bystander = resume(node, "bystander").await;
-        let first: u32 = bystander.receive().await.text().parse().unwrap();
-        assert!(first <= allowed_drops, "{first} messages are missing");
-        for number in first + 1..ACCEPTED {
-            assert_eq!(bystander.receive().await.text(), number.to_string());
-        }
-    }
-}
-
-#[tokio::test]
-async fn rule_output_of_a_message_in_transit_leaves_its_queues() {
-    for (replicas, qos) in [("0", 1), ("1", 1), ("0", 2), ("1", 2)] {
-        let Some(volume) = Volume::mount() else { return };
-        let adjust = |node: NodeOptions| {
-            node.set("persistence.replicas", replicas)
-                .set("persistence.disk.reserve", RESERVE)
-                .set("rules.r.sql", "SELECT topic FROM \"commands\"")
-                .set("rules.r.actions", r#"[{ function = "republish", args = { topic = "copies", qos = 1 } }]"#)
-        };
-        let cluster = cluster_on(&[&volume], 2, adjust).await;
-        wait_for_replicas(&cluster, replicas).await;
-        let [full, healthy] = &cluster.nodes[..] else { unreachable!() };
-        join_offline(full, "device", "commands").await;
-        join_offline(healthy, "bystander", "copies").await;
-        let mut publisher = Raw::connect(healthy.mqtt(), &Connect::v5("publisher")).await;
-        fill_disk(&volume.path, FREE_BYTES);
-        let mut accepted = 0;
-        while is_accepted(&mut publisher, "commands", &[0; 10_000], qos).await {
-            accepted += 1;
-        }
-        eventually(MAX_WAIT, "only the outputs of accepted messages are queued", async || {
-            let session = healthy.ctl().run(&["sessions", "show", "bystander"]).await.ok();
-            if session["queued_msgs"] == accepted { Ok(()) } else { Err(format!("{accepted}: {session}")) }
-        })
-        .await;
-    }
-}
-
-#[tokio::test]
 async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
     let Some(volume) = Volume::mount() else { return };
     let adjust = |node: NodeOptions| {
@@ -266,7 +164,7 @@ async fn messages_that_a_failing_disk_refuses_push_out_no_accepted_one() {
     hide_tables(&volume.path.join("data"));
     while publisher.try_publish("probe", &[b'x'; 20_000]).await == 0 {}
     for _ in 0..QUEUE_DEPTH {
-        assert_eq!(publisher.try_publish("device", b"refused").await, 0x97);
+        assert_eq!(publisher.try_publish("device", b"refused").await, 0x83);
     }
     restore_tables(&volume.path.join("data"));
     publish_when_accepted(&mut publisher, "probe", "x").await;

@@ -24,10 +24,10 @@ pub fn full_store_filter(filter: &str) -> String {
     full_queue_filter(filter).replacen(PREFIX, STORE_PREFIX, 1)
 }
 
-/// The row which says that the rows of [`full_store_filter`] also apply to the MQTT 3 publishers of a node.
+/// The row which says that a node has its rows of [`full_store_filter`] because its store has failed.
 #[must_use]
-pub fn refused_mqtt3_filter(node: &str) -> String {
-    format!("{PREFIX}mqtt3/+/{node}")
+pub fn failed_store_filter() -> String {
+    format!("{PREFIX}failed/+/store")
 }
 
 impl Index {

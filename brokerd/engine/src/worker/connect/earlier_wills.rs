@@ -14,7 +14,6 @@ use crate::worker::transfer::resume;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Clean sessions must work while a store is down or hangs.
 const FAILED_STORE_TIMEOUT: Duration = Duration::from_secs(1);
-const NO_SPACE: &str = "the disk has no space for the will of its previous connection: free some space";
 
 /// An error is the cause of the refusal.
 pub(super) async fn protect(
@@ -33,16 +32,14 @@ pub(super) async fn protect(
                 return submitted.map_err(|_| "the store has not taken the will of its previous connection");
             }
             WillWait::Commit => {
-                // A full store applies the row even if it refuses the rest of the batch.
                 let committed = shard.borrow_mut().when_committed();
                 if timeout(FAILED_STORE_TIMEOUT, committed).await.is_err() {
                     break;
                 }
                 return Ok(());
             }
-            WillWait::Copy if waited() >= FAILED_STORE_TIMEOUT => break,
-            WillWait::Space if waited() >= shard.borrow().shared().settings.connect_timeout => return Err(NO_SPACE),
-            WillWait::Copy | WillWait::Space => sleep(POLL_INTERVAL).await,
+            WillWait::Recovery if waited() >= FAILED_STORE_TIMEOUT => break,
+            WillWait::Recovery => sleep(POLL_INTERVAL).await,
         }
         if transport.is_abandoned() {
             return Err("it closed its connection while it waited for the will of its previous one");

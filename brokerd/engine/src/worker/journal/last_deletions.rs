@@ -26,17 +26,16 @@ impl LastDeletions {
     }
 
     /// Does nothing while queue entries are only in this process. The next start then publishes the wills again.
-    pub(crate) async fn write(&self, is_overflow_copied: bool) {
+    pub(crate) async fn write(&self) {
         let Some(store) = self.store.lock().upgrade() else { return };
-        let must_keep = || store.may_lack_changes() && !is_overflow_copied;
-        if self.ops.lock().is_empty() || must_keep() {
+        if self.ops.lock().is_empty() || store.may_lack_changes() {
             return;
         }
         // A flush fails if the queue is full.
         while store.is_full() {
             store.taken().await;
         }
-        if store.flush().await.is_err() || must_keep() {
+        if store.flush().await.is_err() || store.may_lack_changes() {
             return;
         }
         // The deadline of the stop may cancel this call. The next one continues.

@@ -3,10 +3,8 @@
 
 pub(crate) mod batches;
 pub(crate) mod delay;
-pub(crate) mod evictions;
 pub(crate) mod history_writes;
 pub(crate) mod last_deletions;
-pub(crate) mod late_refusals;
 pub(crate) mod moves;
 pub(crate) mod records;
 pub(crate) mod transaction;
@@ -24,9 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::worker::journal::batches::{ReadyBatch, WaitingReceipts};
 use crate::worker::journal::delay::WriteDelay;
-use crate::worker::journal::evictions::Evictions;
 use crate::worker::journal::history_writes::HistoryWrites;
-use crate::worker::journal::late_refusals::RecentEntries;
 use crate::worker::journal::moves::Moves;
 use crate::worker::journal::transaction::Transaction;
 use crate::worker::journal::transactions::Transactions;
@@ -82,8 +78,6 @@ pub(crate) struct Journal {
     pub(crate) refusable: Option<MessageId>,
     /// The queue entries of such messages, with the unanswered batch, the session and the number of each.
     pub(crate) refusable_entries: VecDeque<(u64, SessionHandle, u64)>,
-    pub(crate) recent_entries: RecentEntries,
-    pub(crate) evictions: Evictions,
     pub(crate) open_receipts: VecDeque<(u64, Vec<Weak<OnDelivered>>)>,
     /// Connections with held bytes, by the batch that they wait for.
     pub(crate) held_conns: VecDeque<(u64, Vec<SessionHandle>)>,

@@ -19,7 +19,6 @@ const OPEN: u8 = 0;
 const SUBMITTED: u8 = 1;
 const COMMITTED: u8 = 2;
 const FAILED: u8 = 3;
-const IN_OVERFLOW: u8 = 4;
 
 pub(crate) struct Transaction {
     parts: Mutex<WorkerChanges>,
@@ -78,8 +77,7 @@ impl Transaction {
         self.unfinished_workers.store(workers.len(), Ordering::Release);
         let received = if is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
         let transaction = self.clone();
-        let may_overflow = !is_store_shared && store::adds_only_unrepeatable(&ops);
-        let done = Box::new(move |result| transaction.set_result(result, received, may_overflow));
+        let done = Box::new(move |result| transaction.set_result(result, received));
         parts.complete = Some((Batch { ops, done }, workers));
         true
     }
@@ -89,10 +87,9 @@ impl Transaction {
         self.parts.lock().complete.take()
     }
 
-    fn set_result(&self, result: Result<Outcome, StoreError>, received: Vec<Op>, may_overflow: bool) {
+    fn set_result(&self, result: Result<Outcome, StoreError>, received: Vec<Op>) {
         let state = match &result {
             Ok(outcome) if !outcome.is_full => COMMITTED,
-            Ok(_) if may_overflow => IN_OVERFLOW,
             _ => FAILED,
         };
         if let Ok(outcome) = result
@@ -128,11 +125,6 @@ impl Transaction {
     /// Valid once the store has answered a later batch.
     pub(crate) fn is_committed(&self) -> bool {
         self.state.load(Ordering::Acquire) == COMMITTED
-    }
-
-    /// Like [`Self::is_committed`], but the store's overflow counts too.
-    pub(crate) fn is_kept(&self) -> bool {
-        matches!(self.state.load(Ordering::Acquire), COMMITTED | IN_OVERFLOW)
     }
 }
 

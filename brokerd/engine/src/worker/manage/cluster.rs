@@ -17,7 +17,7 @@ use crate::worker::mailbox::command::{Command, Task};
 use crate::worker::mailbox::new_connections::AcceptedSocket;
 use crate::worker::mailbox::{Mail, Mailbox};
 use crate::worker::parts::takeover::claims::ownership_of;
-use crate::worker::shard::{Shard, gaps, own_copies, wills};
+use crate::worker::shard::{Shard, gaps, wills};
 use crate::worker::workers::{Cursor, POLL_INTERVAL, Workers};
 
 impl Clients for Workers {
@@ -74,29 +74,10 @@ impl LocalSessions for Workers {
         Box::pin(async move {
             for worker in self.worker_ids() {
                 let check = move |shard: &mut Shard| {
-                    let expects_more =
-                        if and_log { gaps::needs_log(shard, node) } else { own_copies::is_delivering(shard) };
-                    let is_pending = gaps::has_overflow(shard) || expects_more;
+                    let is_pending = if and_log { gaps::needs_log(shard, node) } else { shard.is_fanning_out() };
                     (!is_pending).then(|| shard.when_committed())
                 };
                 let Some(Some(committed)) = self.call(worker, check).await else { return false };
-                if committed.await != Ok(true) {
-                    return false;
-                }
-            }
-            self.call(0, |shard| gaps::has_overflow(shard)).await == Some(false)
-        })
-    }
-
-    fn await_commits(&self) -> Boxed<'_, bool> {
-        Box::pin(async {
-            for worker in self.worker_ids() {
-                // The replica confirms the batch only after the pages that the overflow has written.
-                let commit = |shard: &mut Shard| {
-                    shard.push_noop();
-                    (!own_copies::is_delivering(shard)).then(|| shard.when_committed())
-                };
-                let Some(Some(committed)) = self.call(worker, commit).await else { return false };
                 if committed.await != Ok(true) {
                     return false;
                 }

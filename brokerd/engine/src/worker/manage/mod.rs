@@ -11,7 +11,6 @@ pub(crate) mod export;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod import;
-pub(crate) mod late_refusals;
 mod offline_sessions;
 pub(crate) mod publish;
 pub(crate) mod query;

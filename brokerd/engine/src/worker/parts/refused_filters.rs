@@ -16,8 +16,8 @@ const MAX_FILTERS: usize = 2 * MAX_EXACT_FILTERS;
 pub(crate) struct RefusedFilters {
     /// For each row, a session that has the filter, and the serial of its subscription.
     rows: HashMap<Arc<str>, (SessionHandle, u32)>,
-    /// The peers that must refuse their MQTT 3 publishers too.
-    pub(crate) mqtt3_peers: Vec<Arc<str>>,
+    /// Whether the row for a failed store is announced.
+    pub(crate) has_failed: bool,
     has_timer: bool,
     /// Where the search for further filters continues.
     pub(crate) next_slot: u32,

@@ -16,15 +16,8 @@ enum WillRow {
 }
 
 #[derive(Default)]
-pub(crate) struct RowBytes {
-    pub(crate) prepared: usize,
-    pub(crate) stored: usize,
-}
-
-#[derive(Default)]
 pub(crate) struct WillRows {
     rows: BTreeMap<MessageId, WillRow>,
-    stored_bytes: usize,
 }
 
 fn ids_of(client_id: &str) -> RangeInclusive<MessageId> {
@@ -44,28 +37,11 @@ impl WillRows {
         !self.rows.is_empty() && self.rows.range(ids_of(client_id)).next().is_some()
     }
 
-    pub(crate) const fn stored_bytes(&self) -> usize {
-        self.stored_bytes
-    }
-
-    pub(crate) fn bytes_of(&self, client_id: &str) -> RowBytes {
-        let mut bytes = RowBytes::default();
-        for (_, state) in self.rows.range(ids_of(client_id)) {
-            match state {
-                WillRow::Prepared(row) => bytes.prepared += row.message.heap_size(),
-                WillRow::Stored(row) => bytes.stored += row.message.heap_size(),
-                WillRow::Restored => {}
-            }
-        }
-        bytes
-    }
-
     /// The changes that store the rows of a client.
     pub(crate) fn store(&mut self, client_id: &str) -> Vec<Op> {
         let mut ops = Vec::new();
         for (_, state) in self.rows.range_mut(ids_of(client_id)) {
             if let WillRow::Prepared(row) = state {
-                self.stored_bytes += row.message.heap_size();
                 ops.push(Op::PutDelayed(row.clone()));
                 *state = WillRow::Stored(row.clone());
             }
@@ -95,11 +71,6 @@ impl WillRows {
 
     /// Returns the deletion, if the store has the row.
     pub(crate) fn remove(&mut self, id: MessageId) -> Option<Op> {
-        match self.rows.remove(&id)? {
-            WillRow::Prepared(_) => return None,
-            WillRow::Stored(row) => self.stored_bytes -= row.message.heap_size(),
-            WillRow::Restored => {}
-        }
-        Some(Op::DropDelayed(id))
+        (!matches!(self.rows.remove(&id)?, WillRow::Prepared(_))).then_some(Op::DropDelayed(id))
     }
 }

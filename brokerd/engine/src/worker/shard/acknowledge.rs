@@ -11,7 +11,7 @@ use mqtt::session::Closing;
 use mqtt::{ReasonCode, Version};
 
 use crate::worker::journal::moves::PendingResult;
-use crate::worker::parts::sources::{KeepUntil, Source};
+use crate::worker::parts::sources::Source;
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::{Shard, history_limits, refusals, sources};
 use crate::worker::turn::{AckToken, ConfirmWaiter};
@@ -146,41 +146,40 @@ impl Shard {
         for (ticket, outcome) in tickets {
             let Some((waiting, worst)) = self.turn.confirm(ticket, outcome) else {
                 if outcome.is_refusal() {
-                    refuse_early(self, ticket);
+                    refuse_early(self, ticket, outcome);
                 }
                 continue;
             };
             match waiting {
-                ConfirmWaiter::Routed { session, token, ids, .. } if worst.is_refusal() => {
-                    refusals::report_late_refusal(self, session, ids);
-                    self.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
+                ConfirmWaiter::Routed { session, token, .. } if worst.is_refusal() => {
+                    self.refuse_unstored(session, Some(token), reason_of(worst));
                 }
                 ConfirmWaiter::Routed { session, token, since, .. } => {
                     self.counters.took(Span::Forward, since.elapsed());
                     self.confirm_publish(session, token);
                 }
                 ConfirmWaiter::Delayed { id, size } => {
-                    self.count_store_refusals(u64::from(worst == Outcome::Full));
-                    sources::finish(self, Source::Delayed { id, size }, KeepUntil::Written, worst);
+                    self.count_store_refusals(u64::from(worst >= Outcome::Full));
+                    sources::finish(self, Source::Delayed { id, size }, worst);
                 }
-                ConfirmWaiter::Will { id, until } => {
-                    self.count_store_refusals(u64::from(worst == Outcome::Full));
-                    sources::finish(self, Source::Will(id), until, worst);
+                ConfirmWaiter::Will { id } => {
+                    self.count_store_refusals(u64::from(worst >= Outcome::Full));
+                    sources::finish(self, Source::Will(id), worst);
                     self.end_wait_for_will(id);
                 }
-                ConfirmWaiter::LastEvent { withdrawal, until, is_refusable } => {
-                    self.count_store_refusals(u64::from(worst == Outcome::Full && !is_refusable));
+                ConfirmWaiter::LastEvent { withdrawal, is_refusable } => {
+                    self.count_store_refusals(u64::from(worst >= Outcome::Full && !is_refusable));
                     if worst.is_refusal() {
                         withdrawal.fail();
                     }
-                    sources::finish(self, Source::LastEvent(withdrawal), until, worst);
+                    sources::finish(self, Source::LastEvent(withdrawal), worst);
                 }
                 ConfirmWaiter::Suback { session, suback } => self.send_suback(session, *suback),
                 ConfirmWaiter::Operator(result_tx) => drop(result_tx.send(!worst.is_refusal())),
-                ConfirmWaiter::Outbox { id, ticket, until } => {
-                    match until {
-                        Some(until) => sources::finish(self, Source::OutboxRow(id), until, worst),
-                        None => self.delete_routed_row(id),
+                ConfirmWaiter::Outbox { id, ticket, is_unrepeatable } => {
+                    match is_unrepeatable {
+                        true => sources::finish(self, Source::OutboxRow(id), worst),
+                        false => self.delete_routed_row(id),
                     }
                     if let Some(ticket) = ticket {
                         self.record_confirmations([(ticket, worst)]);
@@ -190,7 +189,7 @@ impl Shard {
                 ConfirmWaiter::Redispatched(Some(done)) if worst.is_refusal() => done.fail(),
                 ConfirmWaiter::Redispatched(None) if worst.is_refusal() => self.count_store_refusals(1),
                 ConfirmWaiter::Redispatched(_) => {}
-                ConfirmWaiter::Event => self.count_store_refusals(u64::from(worst == Outcome::Full)),
+                ConfirmWaiter::Event => self.count_store_refusals(u64::from(worst >= Outcome::Full)),
             }
         }
     }
@@ -224,16 +223,19 @@ impl Shard {
     }
 }
 
+fn reason_of(refusal: Outcome) -> ReasonCode {
+    if refusal == Outcome::Down { ReasonCode::ImplementationSpecificError } else { ReasonCode::QuotaExceeded }
+}
+
 /// Refuses a publication without waiting for its other receivers, if its QoS 2 identifier may be stored. The next owner of
 /// the session, or a backup, would otherwise acknowledge the repetition.
 #[cold]
-fn refuse_early(shard: &mut Shard, wait: Ticket) {
+fn refuse_early(shard: &mut Shard, wait: Ticket, outcome: Outcome) {
     let Some((session, ticket)) = shard.turn.waiting_publisher(wait) else { return };
     let Some(entry) = shard.sessions.get(session) else { return };
     if entry.session.has_undecided_stored_id()
-        && let Some(ConfirmWaiter::Routed { token, ids, .. }) = shard.turn.cancel_wait(ticket)
+        && let Some(ConfirmWaiter::Routed { token, .. }) = shard.turn.cancel_wait(ticket)
     {
-        refusals::report_late_refusal(shard, session, ids);
-        shard.refuse_unstored(session, Some(token), ReasonCode::QuotaExceeded);
+        shard.refuse_unstored(session, Some(token), reason_of(outcome));
     }
 }

@@ -48,10 +48,10 @@ fn can_store(shard: &Shard) -> bool {
     shard.shared.store.as_ref().is_some_and(is_up) && shard.turn.service != Service::Refusing
 }
 
-/// A full disk keeps the row in its reserve or its overflow. The refusal of a full database would close the connection.
-/// Returns false if the row does not fit.
+/// Returns false if the row does not fit. A full disk would fail, and the refusal of a full database would close the
+/// connection.
 fn store_row(shard: &mut Shard, row: Delayed) -> bool {
-    if shard.journal.moves.is_store_shared && shard.store_refusal().is_some() {
+    if shard.store_refusal().is_some() {
         let space = shard.shared.store.as_deref().map_or(0, Store::space_for_due_messages);
         if space < row.message.heap_size() as u64 {
             return false;

@@ -243,7 +243,6 @@ impl Shard {
 
     pub(super) fn handle_timeout(&mut self, slot: Slot) {
         keep_for_claim(self, slot);
-        will_rows::postpone_expiry(self, slot);
         let (now, write_buffer) = (self.turn.now, self.shared.settings.session.write_buffer);
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_moving()) else {
             return;

@@ -61,9 +61,6 @@ impl Shard {
             }
         }
         self.journal.refusable = None;
-        if refusal.is_some() {
-            refusals::announce_mqtt3_peers(self);
-        }
         if !self.arrivals.is_empty() {
             self.arrivals.gaps().hold_receipt(done.as_ref());
         }

@@ -16,7 +16,7 @@ use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::{
-    Shard, ended_members, evictions, exclusive, handover, open_publications, sources, superseded, will_rows,
+    Shard, ended_members, exclusive, handover, open_publications, sources, superseded, will_rows,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -76,9 +76,6 @@ impl Shard {
         // transferred like a stored one.
         let is_kept = self.sessions.get(session).is_some_and(|entry| entry.sid().is_some() || !is_store_shared);
         if is_kept && !loss.is_clean {
-            if is_store_shared && self.journal.evictions.has_rows() {
-                evictions::delete_now(self, |row| row.session == session);
-            }
             self.mark_departing(slot);
             if is_store_shared {
                 self.flush_departed(session, done.clone(), self.turn.now);

@@ -17,7 +17,7 @@ use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::exclusive::{self, SessionSource};
-use crate::worker::shard::{Shard, clean_wills, ended_members, handover, own_copies, repeats, superseded};
+use crate::worker::shard::{Shard, clean_wills, ended_members, handover, repeats, superseded};
 
 impl Shard {
     pub(crate) fn apply_service_state(&mut self) {
@@ -130,7 +130,6 @@ impl Shard {
                     || was_refused && self.sessions.at(slot).is_some_and(|entry| entry.sid().is_some())
             });
             let subscribers: Vec<Subscriber> = lacking.flatten().copied().collect();
-            own_copies::report(self, message, *publisher, &subscribers, &[]);
             self.deliver_local(message, &subscribers, self.find_publisher(&subscribers, *publisher), true);
             if *audience == Audience::Everybody {
                 self.advance_watermark(message.id);
@@ -139,7 +138,7 @@ impl Shard {
         // The publishers of a failed node's outbox, or of messages for an offline store, cannot learn of a refusal.
         if self.journal.ops.iter().any(Op::grows) {
             self.push_op(Op::use_whole_reserve());
-            self.push_op(store::allow_overflow());
+            self.push_op(Op::must_fit());
         }
         receipts
     }

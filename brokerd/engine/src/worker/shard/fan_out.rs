@@ -60,6 +60,11 @@ impl Shard {
         while has_many_notes && self.deliver_next_slice() {}
     }
 
+    /// Whether a routed message has yet to reach some sessions.
+    pub(crate) fn is_fanning_out(&self) -> bool {
+        !self.fan_outs.is_empty()
+    }
+
     /// Returns whether a fan-out was waiting.
     #[cold]
     pub(super) fn deliver_next_slice(&mut self) -> bool {
@@ -140,7 +145,7 @@ fn add_note(shard: &mut Shard, id: MessageId, note: Note) {
 }
 
 fn lacks_space(shard: &Shard) -> bool {
-    shard.shared.store.as_deref().is_some_and(|store| store.is_out_of_room() || store.has_overflow())
+    shard.shared.store.as_deref().is_some_and(store::Store::is_out_of_room)
 }
 
 /// Deletes the notes of the fan-outs whose entries are all stored. From then on, the watermark covers all sessions.

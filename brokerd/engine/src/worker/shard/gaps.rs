@@ -88,8 +88,3 @@ pub(crate) fn save_closed(shard: &mut Shard, node: NodeTag) {
 pub(crate) fn needs_log(shard: &mut Shard, node: NodeTag) -> bool {
     shard.arrivals.gaps().for_node(node).is_some_and(|source| source.needs_log())
 }
-
-/// Whether messages from a log or a backlog are only in memory, because the disk is full.
-pub(crate) fn has_overflow(shard: &Shard) -> bool {
-    shard.shared.store.as_deref().is_some_and(store::Store::has_overflow)
-}

@@ -16,7 +16,7 @@ use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::groups::first_hop;
 use crate::worker::shard::member_state::space_in;
 use crate::worker::shard::route::{Envelope, RoutingResult};
-use crate::worker::shard::{Shard, doubtful_wills, event_loop, handover, observe, own_copies, repeats, wills};
+use crate::worker::shard::{Shard, doubtful_wills, event_loop, handover, observe, repeats, wills};
 use crate::worker::turn::ConfirmWaiter;
 
 /// How often parked messages check whether their member has moved.
@@ -214,13 +214,12 @@ impl Shard {
             }
             Receivers::All { retained_at, from, publisher, ticket } => {
                 let from = from.filter(|from| self.sessions.get(*from).is_some()).map(|from| from.slot);
-                self.turn.add_routed_id(ticket, id);
                 if let Some(stamp) = retained_at.filter(|_| message.is_unrepeatable()) {
                     doubtful_wills::retain_if_missing(self, &message, stamp);
                 }
-                let until = message.is_unrepeatable().then(|| own_copies::keep_until(self));
+                let is_unrepeatable = message.is_unrepeatable();
                 let wait = |shard: &mut Self, count| {
-                    Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, until }, count))
+                    Some(shard.turn.add_waiter(ConfirmWaiter::Outbox { id, ticket, is_unrepeatable }, count))
                 };
                 let envelope = Envelope { message: &message, topic: message.topic(), retained_at, from, publisher };
                 let routed = self.route_now(&envelope, wait);

@@ -289,10 +289,11 @@ fn accept_outputs(
             if let Some(reason) = shard.outputs_refusal(&ruled, Some(original)) {
                 return Err(Refusal::OutputRefused(reason));
             }
-            let is_mqtt3 = matches!(origin, Origin::Client { is_v5: false, .. });
-            let is_refused = |output: &Output| refusals::hits_full_store(shard, &output.message, original, is_mqtt3);
-            if shard.shared.index.has_full_queues() && ruled.outputs.iter().any(is_refused) {
-                return Err(Refusal::OutputRefused(ReasonCode::QuotaExceeded));
+            let refusal = |output: &Output| refusals::refusal_of_peer(shard, &output.message, original);
+            if shard.shared.index.has_full_queues()
+                && let Some(reason) = ruled.outputs.iter().find_map(refusal)
+            {
+                return Err(Refusal::OutputRefused(reason));
             }
         }
         // Nobody would repeat these.
@@ -350,7 +351,6 @@ pub(super) fn route_with_outputs(
         if let Some(message) = shard.prepare_output(&ruled.active, output)
             && let Ok(of_output) = publish(shard, origin, &message, message.topic(), wait)
         {
-            shard.turn.add_routed_id(ticket, message.id);
             routed.is_all_local &= of_output.is_all_local || message.qos == Qos::AtMostOnce;
             routed.ticket = routed.ticket.or(of_output.ticket);
         }

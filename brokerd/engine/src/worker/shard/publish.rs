@@ -9,7 +9,6 @@ use brokerd_base::router::Ticket;
 use brokerd_config::DenyAction;
 use mqtt::message::SharedMessage;
 use mqtt::{Message, MessageId, Qos, ReasonCode, Version, topic};
-use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -22,7 +21,7 @@ use crate::worker::shard::outbox::space_refusal;
 use crate::worker::shard::pipeline::{self, Origin, Refusal};
 use crate::worker::shard::route::{RoutingResult, is_bridge_status};
 use crate::worker::shard::{Shard, refusals};
-use crate::worker::turn::{AckToken, ConfirmWaiter, RoutedIds};
+use crate::worker::turn::{AckToken, ConfirmWaiter};
 
 /// The message id if there are subscribers, and a receiver for the result if some of them still have to confirm.
 type OperatorResult = (Option<MessageId>, Option<oneshot::Receiver<bool>>);
@@ -78,14 +77,13 @@ impl Shard {
                 self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
                 return self.refuse_publish(session, token, ReasonCode::QuotaExceeded);
             }
-            if refusals::hits_full_store(self, &message, &message, !is_v5) {
-                self.record_refusal_event(slot, &message, ReasonCode::QuotaExceeded);
-                return self.refuse_unstored(session, token, ReasonCode::QuotaExceeded);
+            if let Some(reason) = refusals::refusal_of_peer(self, &message, &message) {
+                self.record_refusal_event(slot, &message, reason);
+                return self.refuse_unstored(session, token, reason);
             }
         }
         let origin = Origin::Client { slot, awaits_ack: token.is_some(), is_v5 };
-        let wait =
-            |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, &message, !is_v5, count));
+        let wait = |shard: &mut Self, count| token.map(|token| shard.publish_ticket(session, token, count));
         match pipeline::publish(self, origin, &message, topic, wait) {
             Ok(routed) => self.after_routing(session, token, &message, &routed),
             Err(refusal) => self.answer_refusal(session, token, &message, refusal),
@@ -122,28 +120,20 @@ impl Shard {
         }
         match token.filter(|_| routed.ticket.is_none()) {
             // A held acknowledgement would block the later messages to this client, whose PUBACKs the batch may wait for.
-            Some(token) if self.journal.delay.delays_current_batch() => self.wait_for_batch(session, token, message),
+            Some(token) if self.journal.delay.delays_current_batch() => self.wait_for_batch(session, token),
             token => self.ack_publish(session, token, ReasonCode::Success),
         }
     }
 
     /// A ticket that acknowledges a publication after `count` confirmations.
     #[inline]
-    fn publish_ticket(
-        &mut self,
-        session: SessionHandle,
-        token: AckToken,
-        message: &Message,
-        is_mqtt3: bool,
-        count: u32,
-    ) -> Ticket {
-        let ids = RoutedIds { sequence: message.id.sequence, qos: message.qos, others: SmallVec::new() };
-        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now(), is_mqtt3, ids }, count)
+    fn publish_ticket(&mut self, session: SessionHandle, token: AckToken, count: u32) -> Ticket {
+        self.turn.add_waiter(ConfirmWaiter::Routed { session, token, since: Instant::now() }, count)
     }
 
     /// Acknowledges a publication once the batch of this turn is confirmed.
-    fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken, message: &Message) {
-        let ticket = self.publish_ticket(session, token, message, false, 1); // no peer sees it
+    fn wait_for_batch(&mut self, session: SessionHandle, token: AckToken) {
+        let ticket = self.publish_ticket(session, token, 1);
         self.confirm_with_batch(Some(ticket));
     }
 
@@ -206,7 +196,7 @@ impl Shard {
         if let Some(token) = token.filter(|_| reason == ReasonCode::Success) {
             self.step_session(slot, |session, _, _, out| session.received(token.0, out));
             if self.needs_own_commit(Some(slot)) {
-                return self.wait_for_batch(session, token, message);
+                return self.wait_for_batch(session, token);
             }
         }
         if reason == ReasonCode::TopicNameInvalid {
@@ -293,9 +283,10 @@ impl Shard {
             let topic = message.topic();
             if message.qos != Qos::AtMostOnce
                 && self.shared.index.has_full_queues()
-                && (self.hits_full_queue(topic, "", None) || refusals::hits_full_store(self, &message, &message, false))
+                && let Some(reason) = (self.hits_full_queue(topic, "", None).then_some(ReasonCode::QuotaExceeded))
+                    .or_else(|| refusals::refusal_of_peer(self, &message, &message))
             {
-                return Err(ReasonCode::QuotaExceeded);
+                return Err(reason);
             }
             let has_subscribers = self.has_subscribers(topic);
             let routed =

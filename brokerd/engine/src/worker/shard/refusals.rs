@@ -1,25 +1,20 @@
-//! Keeps the messages that a full or failing store refuses out of all queues. They would push accepted messages out, once
-//! for each attempt of their publisher.
+//! Keeps the messages that a full or failing store refuses out of all queues. Each attempt of their publisher would add a copy.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use brokerd_base::metrics::Counter;
 use brokerd_base::registry::is_from_outbox;
 use brokerd_base::router::{
     ANY_FULL_STORE_FILTER, GroupTarget, Matches, OnDelivered, PeerSet, SelectionInput, Subscriber, Target,
-    full_store_filter, refused_mqtt3_filter,
+    failed_store_filter, full_store_filter,
 };
 use mqtt::session::Granted;
-use mqtt::{Message, MessageId, Qos, ReasonCode, topic};
-use platform::hash::HashSet;
+use mqtt::{Message, Qos, ReasonCode, topic};
 
-use crate::worker::journal::evictions::EvictedRow;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, evictions};
-use crate::worker::turn::RoutedIds;
+use crate::worker::shard::Shard;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SESSIONS_PER_SWEEP: usize = 1_024;
@@ -80,6 +75,7 @@ pub(super) fn announce(shard: &mut Shard, slot: Slot, serial: u32) {
     let Some(granted) = entry.session.subscription(serial) else { return };
     let row = shard.refused_filters.row_for(routed_filter(granted), granted.is_shared());
     if shard.refused_filters.add(&row, entry.handle(slot), serial) {
+        announce_failure(shard);
         add_row(shard, &row);
         schedule_check(shard);
     }
@@ -89,21 +85,16 @@ fn routed_filter(granted: &Granted) -> &str {
     if granted.is_shared() { &granted.filter } else { granted.plain() }
 }
 
-/// Tells the peers whose MQTT 3 publishers the store refuses too.
+/// Tells all nodes whether the store refuses because it has failed, which has another reason code.
 #[cold]
-pub(super) fn announce_mqtt3_peers(shard: &mut Shard) {
-    let mut peers = Vec::new();
-    if !shard.refused_filters.is_empty() {
-        peers = shard.shared.forward.peers_without_mqtt3_allowance();
+fn announce_failure(shard: &mut Shard) {
+    let has_failed =
+        !shard.refused_filters.is_empty() && shard.store_refusal() == Some(ReasonCode::ImplementationSpecificError);
+    match (std::mem::replace(&mut shard.refused_filters.has_failed, has_failed), has_failed) {
+        (false, true) => add_row(shard, &failed_store_filter().into()),
+        (true, false) => remove_row(shard, &failed_store_filter().into()),
+        _ => {}
     }
-    let announced = &shard.refused_filters.mqtt3_peers;
-    for peer in peers.iter().filter(|peer| !announced.contains(peer)) {
-        add_row(shard, &refused_mqtt3_filter(peer).into());
-    }
-    for peer in announced.iter().filter(|peer| !peers.contains(peer)) {
-        remove_row(shard, &refused_mqtt3_filter(peer).into());
-    }
-    shard.refused_filters.mqtt3_peers = peers;
 }
 
 fn add_row(shard: &Shard, row: &Arc<str>) {
@@ -165,7 +156,7 @@ pub(super) fn check_announced(shard: &mut Shard) {
             remove_row(shard, &row);
         }
     }
-    announce_mqtt3_peers(shard);
+    announce_failure(shard);
     schedule_check(shard);
 }
 
@@ -175,19 +166,23 @@ fn schedule_check(shard: &mut Shard) {
     }
 }
 
-/// Whether the store of a live peer would refuse a message, which is `original` or one of its outputs.
+/// Why the store of a live peer would refuse a message, which is `original` or one of its outputs.
 #[cold]
-pub(super) fn hits_full_store(shard: &Shard, message: &Message, original: &Message, is_mqtt3: bool) -> bool {
+pub(super) fn refusal_of_peer(shard: &Shard, message: &Message, original: &Message) -> Option<ReasonCode> {
     if message.qos == Qos::AtMostOnce || message.is_unrepeatable() || is_deletion(original) {
-        return false;
+        return None;
     }
+    let (topic, up) = (message.topic(), shard.turn.up);
+    if !hits_store_of(shard, topic, up) {
+        return None;
+    }
+    let working = shard.shared.index.holders(&failed_store_filter()).1.iter().fold(up, PeerSet::without);
+    let is_full = working == up || hits_store_of(shard, topic, working);
+    Some(if is_full { ReasonCode::QuotaExceeded } else { ReasonCode::ImplementationSpecificError })
+}
+
+fn hits_store_of(shard: &Shard, topic: &str, peers: PeerSet) -> bool {
     let index = &shard.shared.index;
-    let topic = message.topic();
-    let mut peers = shard.turn.up;
-    if is_mqtt3 {
-        // A full peer still takes some of these messages, because a refusal disconnects their publisher.
-        peers = peers.intersection(index.holders(&refused_mqtt3_filter(&shard.shared.node)).1);
-    }
     let refusing = index.full_stores(topic).intersection(peers);
     if !refusing.is_empty() {
         // A row can be wider than the filters of its node.
@@ -250,33 +245,6 @@ pub(super) fn finish_batch(shard: &mut Shard, batch: u64, is_refused: bool) {
     if !refused.is_empty() {
         remove_entries(shard, refused);
     }
-}
-
-/// Asks all workers and nodes to take a refused publication of this worker out of their queues.
-#[cold]
-pub(super) fn report_late_refusal(shard: &Shard, publisher: SessionHandle, ids: RoutedIds) {
-    // The next node of the session may have the packet identifier, and would not route the repeat.
-    if ids.qos == Qos::ExactlyOnce && shard.sessions.get(publisher).is_none_or(Entry::is_moving) {
-        return;
-    }
-    let own = MessageId { origin: shard.shared.origin, worker: shard.worker, sequence: ids.sequence };
-    for id in ids.others.into_iter().chain([own]) {
-        if !shard.shared.late_refusals.add(id, ids.qos) {
-            shard.counters.inc(Counter::RetractionsMissed);
-        }
-    }
-}
-
-/// Removes the copies of refused messages that still wait in a queue. Returns the rows that these queues have dropped.
-pub(crate) fn retract(shard: &mut Shard, ids: &HashSet<MessageId>) -> Vec<EvictedRow> {
-    let mut entries = shard.journal.recent_entries.find(ids);
-    let is_changeable = |entry: &Entry| !entry.is_moving() && !entry.session.is_history();
-    entries.retain(|(session, _)| shard.sessions.get(*session).is_some_and(is_changeable));
-    let sessions: HashSet<SessionHandle> = entries.iter().map(|(session, _)| *session).collect();
-    let copies: HashSet<(SessionHandle, u64)> = entries.iter().copied().collect();
-    remove_entries(shard, entries);
-    evictions::delete_now(shard, |row| copies.contains(&(row.session, row.seq)));
-    shard.journal.evictions.take(|row| sessions.contains(&row.session))
 }
 
 #[cold]

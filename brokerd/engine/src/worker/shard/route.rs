@@ -24,7 +24,7 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::groups::group_assignment_for_peer;
 use crate::worker::shard::pipeline::{self, Author, Origin};
-use crate::worker::shard::{Shard, doubtful_wills, observe, own_copies, refusals};
+use crate::worker::shard::{Shard, doubtful_wills, observe, refusals};
 
 /// A message that is ready for routing.
 #[derive(Clone, Copy)]
@@ -187,7 +187,6 @@ impl Shard {
             self.turn.is_urgent = true;
         }
         if has_store && message.is_unrepeatable() {
-            own_copies::report(self, message, envelope.publisher.unwrap_or(key), &matches.local, &matches.shared);
             // Its source waits for this worker's commit too. The store itself protects the row of a delayed message.
             let may_be_stored = message.retain || !matches.local.is_empty() || !matches.shared.is_empty();
             is_ack_late |= may_be_stored && !is_delayed(message.id);

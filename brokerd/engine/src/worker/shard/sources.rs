@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::sent_wills::DueWill;
-use crate::worker::parts::sources::{KeepUntil, Progress, Source};
+use crate::worker::parts::sources::Source;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, outbox, repeats, submit, will_rows};
 
@@ -95,7 +95,7 @@ pub(super) fn row_of(shard: &Shard, id: MessageId) -> MessageId {
 }
 
 /// Call this when all receivers have answered for the message.
-pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcome: Outcome) {
+pub(super) fn finish(shard: &mut Shard, source: Source, outcome: Outcome) {
     let may_be_unwritten = || match shard.journal.moves.is_store_shared {
         // A peer may notice an outage first. The deletion of a delayed message waits in the same queue as its entries.
         true => !matches!(source, Source::Delayed { .. }),
@@ -110,11 +110,8 @@ pub(super) fn finish(shard: &mut Shard, source: Source, until: KeepUntil, outcom
         shard.counters.inc(Counter::OverflowUnprotected);
         return delete(shard, source);
     }
-    let is_first = shard.sources.lowest_epoch().is_none();
-    shard.sources.push(source, until, Instant::now());
-    if !shard.journal.moves.is_store_shared {
-        shard.shared.forward.copy_soon();
-    }
+    let is_first = !shard.sources.has_waiting();
+    shard.sources.push(source, Instant::now());
     if is_first {
         poll(shard);
     }
@@ -153,34 +150,28 @@ fn delete_stored_will(shard: &mut Shard, id: MessageId) {
 
 fn poll(shard: &Shard) {
     let Some(store) = shard.shared.store.as_ref().map(Arc::downgrade) else { return };
-    let forward = shard.shared.forward.clone();
     let mailboxes = shard.shared.mailboxes.clone();
     let worker = shard.worker;
-    let lowest_epoch = shard.sources.lowest_epoch().unwrap_or(0);
     drop(shard.runtime.spawn(brokerd_base::boxed(async move {
         sleep(POLL_INTERVAL).await;
         let Some(store) = store.upgrade() else { return };
         let checked_at = Instant::now();
         // A store that has just recovered may still have the messages in its queue.
-        let is_flushed = store.first_unwritten_will() > lowest_epoch && store.flush().await.is_ok();
-        let first_unwritten_will = if is_flushed { store.first_unwritten_will() } else { 0 };
-        // A message to `$delayed/` gets no copy.
-        let copied_until = forward.copied_until().filter(|_| !store.has_unwritten_delayed());
-        let progress = Progress { checked_at, first_unwritten_will, copied_until };
-        mailboxes.get(worker).post(Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
+        let flushed_at = (!store.may_lack_changes() && store.flush().await.is_ok()).then_some(checked_at);
+        mailboxes.get(worker).post(Mail::Call(Box::new(move |shard| delete_written(shard, flushed_at))));
     })));
 }
 
-fn delete_safe(shard: &mut Shard, progress: Progress) {
+fn delete_written(shard: &mut Shard, flushed_at: Option<Instant>) {
     shard.begin_turn();
     for _ in 0..MAX_DELETIONS_PER_TURN {
-        let Some(source) = shard.sources.pop_safe(progress) else { return poll(shard) };
+        let Some(source) = flushed_at.and_then(|at| shard.sources.pop_written(at)) else { return poll(shard) };
         delete(shard, source);
-        if shard.sources.lowest_epoch().is_none() {
+        if !shard.sources.has_waiting() {
             return;
         }
     }
-    shard.post_after(Duration::ZERO, Mail::Call(Box::new(move |shard| delete_safe(shard, progress))));
+    shard.post_after(Duration::ZERO, Mail::Call(Box::new(move |shard| delete_written(shard, flushed_at))));
 }
 
 /// Whether stored wills stay until the stop has written all queue entries. With a replica, the outbox has them instead.

@@ -16,7 +16,7 @@ use crate::worker::journal::{Journal, records};
 use crate::worker::parts::unsaved_drops::UnsavedDrops;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, evictions, queue_shares};
+use crate::worker::shard::{Shard, queue_shares};
 use store::DropCause;
 
 /// A step rarely drops messages for several reasons, so the last one stands for all.
@@ -78,9 +78,6 @@ impl Shard {
         let dropped = out.drop_count() - dropped;
         if dropped > 0 {
             record_drops(entry, slot, dropped, out, &mut self.unsaved_drops, self.turn.now);
-            // A queue that has its share drops messages to free their space.
-            self.journal.evictions.is_in_changes =
-                out.fills && !out.changes.is_empty() && entry.session.full_queue().is_none();
         }
         self.needs_sweep |= !entry.session.is_at_rest();
         let promises = std::mem::take(&mut out.promises) && self.shared.store.is_some();
@@ -111,9 +108,6 @@ impl Shard {
         }
         self.flush_soon(); // even without output, because the flush also updates the counters
         if has_changes {
-            if std::mem::take(&mut self.journal.evictions.is_in_changes) {
-                evictions::keep_rows(self, slot);
-            }
             self.record_step(slot, self.out.tally.acked != acked);
         }
         if self.out.fills || !self.backpressure.is_idle() || self.members.has_draining() {
@@ -183,7 +177,7 @@ impl Shard {
         };
         let Some(sid) = entry.sid() else { return self.out.changes.clear() };
         let (epoch, session) = (entry.epoch.0, entry.handle(slot));
-        let Journal { ops, moves, delay, last, refusable, refusable_entries, recent_entries, .. } = &mut self.journal;
+        let Journal { ops, moves, delay, last, refusable, refusable_entries, .. } = &mut self.journal;
         // A bridge also acknowledges the messages that it moves to its dead-letter queue.
         let may_delay = limit > 0 && entry.conn.is_some() && !entry.is_bridge();
         let mut promptness = may_delay.then_some(&mut entry.history.ack_latency);
@@ -197,11 +191,8 @@ impl Shard {
                     {
                         delay.expect_ack(sid, seq, *last + 1);
                     }
-                    if id.is_none() {
-                        recent_entries.add(delivery.message.id, session, seq);
-                        if *refusable == Some(delivery.message.id) {
-                            refusable_entries.push_back((*last + 1, session, seq));
-                        }
+                    if id.is_none() && *refusable == Some(delivery.message.id) {
+                        refusable_entries.push_back((*last + 1, session, seq));
                     }
                     let queued = records::to_entry(delivery, || self.shared.clock());
                     if moves.is_store_shared {
@@ -279,7 +270,7 @@ impl Shard {
             self.turn.is_urgent |= done.is_urgent();
             if done.may_use_reserve() {
                 self.push_op(Op::use_whole_reserve());
-                self.push_op(store::allow_overflow());
+                self.push_op(Op::must_fit());
             }
             self.journal.receipts.push(done);
             self.flush_soon();

@@ -17,7 +17,7 @@ use crate::worker::mailbox::Mail;
 use crate::worker::mailbox::command::Command;
 use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{Shard, evictions, history_limits};
+use crate::worker::shard::{Shard, history_limits};
 
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
@@ -108,14 +108,11 @@ impl Shard {
         }
         deduplicate_bodies(&mut ops);
         let received = if journal.moves.is_store_shared { records::qos2_receipt_ops(&ops) } else { Vec::new() };
-        let may_overflow = !journal.moves.is_store_shared
-            && self.shared.store.as_ref().is_some_and(|store| store.is_out_of_room())
-            && store::adds_only_unrepeatable(&ops);
         if self.journal.moves.is_store_shared && self.shared.histories.has_begun.load(Relaxed) {
             receipts = self.journal.history_writes.track((number, self.turn.now), &ops, &transactions, receipts);
             history_limits::watch_writes(self);
         }
-        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received, may_overflow);
+        let done = self.commit_callback((number, ops.len()), receipts, transactions.clone(), received);
         self.journal.ready.push_back(ReadyBatch { number, batch: Batch { ops, done }, transactions, delays });
         self.submit_ready();
     }
@@ -131,12 +128,10 @@ impl Shard {
         receipts: Vec<Arc<OnDelivered>>,
         mut transactions: Vec<Arc<Transaction>>,
         received: Vec<Op>,
-        may_overflow: bool,
     ) -> Done {
         let (worker, boxes) = (self.worker, self.shared.mailboxes.clone());
         Box::new(move |mut result: Result<Outcome, StoreError>| {
             let mut deferred_ops = Vec::new();
-            let is_kept = may_overflow && transactions.iter().all(|transaction| transaction.is_kept());
             if let Ok(outcome) = &mut result {
                 outcome.is_full |= !transactions.iter().all(|transaction| transaction.is_committed());
                 outcome.fenced.extend(
@@ -147,12 +142,8 @@ impl Shard {
             transactions.retain(|transaction| transaction.fenced_ops().is_some());
             let lacks_replica = result.as_ref().is_err_and(StoreError::only_lacks_replica);
             let (receipts, undecided) = if lacks_replica { (Vec::new(), receipts) } else { (receipts, Vec::new()) };
-            match &mut result {
-                Ok(outcome) if outcome.is_full => {
-                    receipts.iter().for_each(|receipt| receipt.fail_for_space());
-                    // Connections stay open. A client's own presence event would otherwise lock it out.
-                    outcome.is_full = !is_kept;
-                }
+            match &result {
+                Ok(outcome) if outcome.is_full => receipts.iter().for_each(|receipt| receipt.fail_for_space()),
                 Ok(_) => {}
                 Err(_) => receipts.iter().for_each(|receipt| receipt.fail()),
             }
@@ -202,10 +193,6 @@ impl Shard {
     /// acknowledged. Returns false if the store is full, so that the caller must try again.
     pub(crate) fn submit_all(&mut self) -> bool {
         let Some(store) = self.shared.store.clone() else { return true };
-        if self.journal.evictions.has_rows() {
-            evictions::delete_now(self, |_| true);
-            self.end_batch();
-        }
         self.end_write_delay();
         self.journal.is_refused = false;
         while !self.journal.is_refused

@@ -1,5 +1,4 @@
-//! Gives a will a row before a CONNECT or the end of its session replaces its source. A full disk never refuses these rows,
-//! so the worker limits them.
+//! Gives a will a row before a CONNECT or the end of its session replaces its source.
 //! docs/contributing/decisions/0073-a-will-keeps-its-source-until-it-is-safe.md
 
 use std::sync::Arc;
@@ -15,10 +14,6 @@ use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::{Shard, sources};
 
-/// The part of the store's working space that the rows of all workers may take.
-const ALLOWANCE_BYTES: u64 = 256 << 10;
-const EXPIRY_DELAY_MILLIS: u64 = 5_000;
-
 /// What a CONNECT waits for, before it may replace the sources of its client's earlier wills.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WillWait {
@@ -26,9 +21,8 @@ pub(crate) enum WillWait {
     /// The store keeps the order of the rows and the claim of a new session.
     Submit,
     Commit,
-    Space,
-    /// The store is down, so only a peer can take the will.
-    Copy,
+    /// The store is down, and may recover.
+    Recovery,
 }
 
 fn own_store(shard: &Shard) -> Option<&Store> {
@@ -37,8 +31,7 @@ fn own_store(shard: &Shard) -> Option<&Store> {
 
 /// In a healthy cluster, a client returns to other nodes too. A repeat would follow its newer messages there.
 fn needs_rows(shard: &Shard) -> bool {
-    let is_at_risk =
-        |store: &Store| store.is_out_of_room() || store.may_lack_changes() || shard.shared.cluster.is_alone();
+    let is_at_risk = |store: &Store| store.may_lack_changes() || shard.shared.cluster.is_alone();
     own_store(shard).is_some_and(is_at_risk) && shard.shared.forward.service() != Service::Refusing
 }
 
@@ -134,34 +127,6 @@ pub(super) fn record_return(shard: &mut Shard, client_id: &str) {
     }
 }
 
-fn is_below_limit(shard: &Shard) -> bool {
-    let space = own_store(shard).map_or(u64::MAX, Store::space_for_due_messages).max(ALLOWANCE_BYTES);
-    (shard.will_rows.stored_bytes() as u64) < space / shard.shared.mailboxes.iter().len() as u64
-}
-
-/// A session whose queue is larger than its rows never waits, because it may be the only one that can free space.
-fn has_space(shard: &Shard, client_id: &str, unpublished: Option<&Will>) -> bool {
-    let rows = shard.will_rows.bytes_of(client_id);
-    let needed = rows.prepared + unpublished.map_or(0, |will| will.message.heap_size());
-    let (in_flight, _, _, queued_bytes) =
-        shard.sessions.by_id(client_id).map_or((0, 0, 0, 0), |it| it.session.depths());
-    let frees_space = rows.stored + needed <= queued_bytes || in_flight > 0 && rows.stored == 0;
-    needed == 0 || frees_space || is_below_limit(shard)
-}
-
-/// Lets a session outlast its expiry while its will would find no space.
-pub(super) fn postpone_expiry(shard: &mut Shard, slot: Slot) {
-    let now = shard.turn.now;
-    let is_expiring = |entry: &&Entry| entry.sid().is_some() && entry.session.is_over(now);
-    let Some(entry) = shard.sessions.at(slot).filter(is_expiring) else { return };
-    let may_end = is_below_limit(shard)
-        || sources::has_holder(shard, true)
-        || has_space(shard, entry.session.client_id(), entry.session.will());
-    if !may_end && let Some(entry) = shard.sessions.at_mut(slot) {
-        entry.session.postpone_expiry(now.after_millis(EXPIRY_DELAY_MILLIS));
-    }
-}
-
 /// The will that a CONNECT makes due.
 fn displaced_will<'a>(shard: &'a Shard, client: &Negotiated) -> Option<(Slot, &'a Entry, &'a Will)> {
     let (slot, entry) = shard.sessions.find_entry(&client.client_id)?;
@@ -170,7 +135,7 @@ fn displaced_will<'a>(shard: &'a Shard, client: &Negotiated) -> Option<(Slot, &'
     (is_due && has_replaceable_source(shard, entry.sid().is_some())).then_some((slot, entry, will))
 }
 
-/// Call this before the claim of a CONNECT, and again while it returns [`WillWait::Space`] or [`WillWait::Copy`].
+/// Call this before the claim of a CONNECT, and again while it returns [`WillWait::Recovery`].
 pub(crate) fn before_claim(shard: &mut Shard, client: &Negotiated) -> WillWait {
     let Some(store) = own_store(shard) else { return WillWait::Nothing };
     let displaced = displaced_will(shard, client);
@@ -184,10 +149,7 @@ pub(crate) fn before_claim(shard: &mut Shard, client: &Negotiated) -> WillWait {
             shard.begin_turn();
             shard.prepare_existing_session(slot, true);
         }
-        return WillWait::Copy;
-    }
-    if !has_space(shard, &client.client_id, displaced.map(|(.., will)| will)) {
-        return WillWait::Space;
+        return WillWait::Recovery;
     }
     if let Some((_, entry, will)) = displaced {
         let due = DueWill::new(entry, will.clone().publish(shard.shared.now()));

@@ -26,7 +26,7 @@ use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::pipeline::{self, Origin};
-use crate::worker::shard::{Shard, own_copies, repeats, sources, will_rows};
+use crate::worker::shard::{Shard, repeats, sources, will_rows};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -230,11 +230,9 @@ impl Shard {
         }
         // No publisher waits for an event, but peers must confirm it, so that it survives a broken link.
         let waiter = match done {
-            Some(withdrawal) => ConfirmWaiter::LastEvent {
-                withdrawal,
-                until: own_copies::keep_until(self),
-                is_refusable: self.turn.service.is_replicated(),
-            },
+            Some(withdrawal) => {
+                ConfirmWaiter::LastEvent { withdrawal, is_refusable: self.turn.service.is_replicated() }
+            }
             None => ConfirmWaiter::Event,
         };
         let ticket = |shard: &mut Self, count| Some(shard.turn.add_waiter(waiter, count));
@@ -291,7 +289,6 @@ impl Shard {
         subscribers.retain(|one| {
             self.sessions.handle(Slot(one.session)).is_some_and(|it| self.recovered.is_recently_recovered(it))
         });
-        own_copies::report(self, will, 0, &subscribers, &[]);
         self.deliver_local(will, &subscribers, None, true);
     }
 
@@ -381,9 +378,7 @@ fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
     let has_other_id = message.id != id;
     // Such a will is not routed, but stored. A store with space takes it in the commit that deletes its stored source.
     let needs_row = has_store && mqtt::topic::is_delayed(message.topic());
-    let until = own_copies::keep_until(shard);
-    let wait =
-        |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id, until }, count));
+    let wait = |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id }, count));
     let routed = shard.publish_will_or_delayed(&client_id, &identity, message, wait);
     if routed.is_in_outbox && has_other_id && shard.store_refusal().is_some() {
         shard.journal.ops.extend(store::drop_replaced_will(id));

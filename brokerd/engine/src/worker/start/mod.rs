@@ -103,7 +103,6 @@ impl Workers {
             uncommitted_row_bytes: Arc::default(),
             offline: self.offline.clone(),
             has_saved_jobs: self.has_saved_jobs.clone(),
-            late_refusals: self.late_refusals.clone(),
             queued_wills: self.queued_wills.clone(),
             superseded: self.superseded.clone(),
             last_deletions: self.last_deletions.clone(),
@@ -182,7 +181,7 @@ impl Workers {
     /// worker process what the others sent in the first, for stored sessions.
     pub async fn stop(&self) {
         self.stop_and_keep_wills().await;
-        self.delete_published_wills(false).await;
+        self.delete_published_wills().await;
     }
 
     /// Stores the wills of clean sessions, when no holder may be left. Returns their rows, and how many of them the
@@ -211,9 +210,9 @@ impl Workers {
         }
     }
 
-    /// The last step of [`Workers::stop`]. It does nothing while a full disk lacks their queue entries.
-    pub async fn delete_published_wills(&self, is_overflow_copied: bool) {
-        self.last_deletions.write(is_overflow_copied).await;
+    /// The last step of [`Workers::stop`]. It does nothing while a failed store lacks their queue entries.
+    pub async fn delete_published_wills(&self) {
+        self.last_deletions.write().await;
     }
 
     /// With a shared store: the wills of clean sessions that are lost unless the last commits of a stop succeed.

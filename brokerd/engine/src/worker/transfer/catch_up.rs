@@ -133,7 +133,7 @@ impl LogReader {
 
     /// Lets the records count the delivered messages as received, if the store has them all.
     fn save_progress(&self) {
-        if Arc::strong_count(&self.unanswered) == 1 && !gaps::has_overflow(&self.shard.borrow_no_clock()) {
+        if Arc::strong_count(&self.unanswered) == 1 {
             self.with_gaps(NodeGaps::mark_all_stored);
         }
         gaps::save_closed(&mut self.shard.borrow_no_clock(), self.node);
@@ -231,10 +231,7 @@ impl LogReader {
         async move {
             tokio::task::yield_now().await;
             if matches!(timeout(PAGE_TIMEOUT, done_rx).await, Ok(Ok(outcome)) if outcome.is_refusal()) {
-                let shard = &mut *self.shard.borrow_mut();
-                if !gaps::has_overflow(shard) {
-                    shard.count_store_refusals(count);
-                }
+                self.shard.borrow_mut().count_store_refusals(count);
             }
         }
     }

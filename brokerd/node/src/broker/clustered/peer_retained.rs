@@ -60,8 +60,4 @@ impl RetainedWriter for PeerRetainedWriter {
     fn is_full(&self) -> bool {
         self.writer.is_full()
     }
-
-    fn is_down(&self) -> bool {
-        self.writer.is_down()
-    }
 }

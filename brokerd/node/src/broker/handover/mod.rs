@@ -1,9 +1,7 @@
-//! Gives acknowledged messages to another node, and deletes them only after its confirmation. Takes refused ones back.
+//! Gives acknowledged messages to another node, and deletes them only after its confirmation.
 //! docs/contributing/decisions/0074-data-is-deleted-only-with-proof.md
 
 mod delayed;
-pub(super) mod evictions;
-pub(super) mod retraction;
 mod superseded;
 
 use std::sync::{Arc, Weak};
@@ -104,8 +102,6 @@ impl Handover {
         let answer = match request.item {
             Some(Item::Delayed(rows)) => self.receive_delayed(&rows, clock_offset).await,
             Some(Item::Queue(page)) => self.receive_queue(page, clock_offset).await,
-            Some(Item::Retraction(ids)) => retraction::receive(&self.workers, ids).await,
-            Some(Item::AwaitAnswers(_)) => evictions::receive(&self.workers).await,
             None => None,
         };
         answer.unwrap_or(Answer::NotTaken)

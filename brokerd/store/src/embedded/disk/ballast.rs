@@ -1,4 +1,4 @@
-//! Files without content that only take space. If another program fills the disk, the store gives them up.
+//! A file that only takes space. If another program fills the disk, the store gives it up.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -10,8 +10,6 @@ use rustix::io::Errno;
 /// Space to start, to record deletions and to compact. The node empties it too, if another file of its data directory does
 /// not fit.
 pub(super) const FILE: &str = "ballast";
-/// Space for the messages that the store cannot refuse.
-pub(super) const OVERFLOW_FILE: &str = "overflow-ballast";
 
 #[derive(Debug)]
 pub(super) struct Ballast(PathBuf);
@@ -19,10 +17,6 @@ pub(super) struct Ballast(PathBuf);
 impl Ballast {
     pub(super) fn of(directory: &Path) -> Self {
         Self(directory.join(FILE))
-    }
-
-    pub(super) fn for_overflow(directory: &Path) -> Self {
-        Self(directory.join(OVERFLOW_FILE))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -48,17 +42,12 @@ impl Ballast {
     }
 
     pub(super) fn release(&self) {
-        self.shrink_by(u64::MAX);
-    }
-
-    pub(super) fn shrink_by(&self, bytes: u64) {
-        let length = self.bytes();
-        if length == 0 || bytes == 0 {
+        if self.bytes() == 0 {
             return;
         }
         // Some file systems reuse the blocks only after a sync. After a failure, the next write reports the problem.
         let _ = File::options().write(true).open(&self.0).and_then(|file| {
-            file.set_len(length.saturating_sub(bytes))?;
+            file.set_len(0)?;
             file.sync_all()
         });
     }

@@ -67,7 +67,6 @@ impl Shared {
         if let Some(ballast) = &self.ballast {
             let spare = self.space.free_bytes().saturating_sub(working + self.sizes.unit);
             ballast.grow(self.sizes.ballast(stored), spare);
-            self.space.grow_overflow_ballast(self.sizes.overflow_ballast(instance.mode == Mode::LowSpace));
         }
     }
 

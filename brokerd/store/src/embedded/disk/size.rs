@@ -60,6 +60,5 @@ pub(super) fn allocated_bytes(directory: &Path) -> u64 {
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0, // deleted meanwhile
     };
-    let is_ballast = |name| name == super::ballast::FILE || name == super::ballast::OVERFLOW_FILE;
-    files.flatten().filter(|file| !is_ballast(file.file_name())).map(size).sum()
+    files.flatten().filter(|file| file.file_name() != super::ballast::FILE).map(size).sum()
 }

@@ -4,14 +4,10 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-use super::ballast::Ballast;
-
 /// A store that is not full has at least this much beyond its working space.
 const MIN_SPARE_BYTES: u64 = 4 << 20;
-/// The part of the working space that new sessions and deletion messages may take.
+/// The part of the working space that new sessions, deletion messages and wills may take.
 const ALLOWANCE_BYTES: u64 = 512 << 10;
-/// Each step takes a sync.
-const BALLAST_STEP_BYTES: u64 = 128 << 10;
 /// Twice the changes that may wait for a commit.
 const NEARLY_FULL_BYTES: u64 = 128 << 20;
 
@@ -56,24 +52,6 @@ impl DiskSpace {
         self.last_free_bytes().saturating_sub(self.needed_bytes()) / 2
     }
 
-    /// Preallocates a quarter of the reserve, up to `most` bytes, unless the store would then be nearly full.
-    pub(super) fn grow_overflow_ballast(&self, most: u64) {
-        let spare = self.free_bytes().saturating_sub(self.threshold().saturating_add(MIN_SPARE_BYTES));
-        Ballast::for_overflow(&self.directory).grow((self.reserve / 4).min(most), spare);
-    }
-
-    /// Raises [`Self::commit_budget`] to about `bytes`. It frees no more, because the program that has filled the disk would
-    /// take the rest.
-    pub(in crate::embedded) fn use_overflow_ballast(&self, bytes: u64) {
-        self.refresh();
-        let ballast = Ballast::for_overflow(&self.directory);
-        let free = self.last_free_bytes();
-        if bytes > 0 && free.saturating_add(ballast.bytes()) > self.needed_bytes() {
-            let missing = (self.needed_bytes() + 2 * bytes).saturating_sub(free);
-            ballast.shrink_by(missing.next_multiple_of(BALLAST_STEP_BYTES));
-        }
-    }
-
     /// A running compaction may have taken more than the working space.
     fn needed_bytes(&self) -> u64 {
         self.working_bytes().max(self.borrowed_bytes() + ALLOWANCE_BYTES)
@@ -81,8 +59,11 @@ impl DiskSpace {
 
     /// Whether a small addition fits that a full store should not refuse. It may use the reserve.
     pub(in crate::embedded) fn admit_to_reserve(&self, bytes: u64) -> bool {
-        bytes <= self.commit_budget()
-            || self.allowance.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
+        bytes <= self.commit_budget() || self.use_allowance(bytes)
+    }
+
+    pub(in crate::embedded) fn use_allowance(&self, bytes: u64) -> bool {
+        self.allowance.try_update(Relaxed, Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
     /// Like [`Self::commit_budget`], but half of the reserve beyond the working space stays free.

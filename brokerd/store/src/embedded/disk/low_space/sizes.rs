@@ -32,10 +32,6 @@ impl Sizes {
         (stored + MIB / 4).next_power_of_two().max(MIB / 2).min(4 * self.unit)
     }
 
-    pub(in crate::embedded::disk) fn overflow_ballast(self, is_space_low: bool) -> u64 {
-        if is_space_low { 8 * self.unit } else { (8 * self.unit).min(4 * MIB) }
-    }
-
     /// A longer journal gets a checkpoint.
     pub(in crate::embedded::disk) fn journal_limit(self, free: u64) -> u64 {
         (free / 8).max(MIB / 16).min(self.unit)

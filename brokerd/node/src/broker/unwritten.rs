@@ -1,4 +1,4 @@
-//! Saves the messages that a full disk has left in memory, before this node stops.
+//! Saves the messages that a failed store has left in memory, before this node stops.
 //! docs/contributing/decisions/0071-a-backlog-stays-with-its-sender-until-it-is-stored.md
 
 use std::collections::BTreeSet;
@@ -16,18 +16,9 @@ use tokio::time::{sleep, timeout};
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to that timeout, because a large node stores the wills of all its clients.
 const TIME_PER_MESSAGE: Duration = Duration::from_micros(200);
-const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Service managers often kill a process 30 s after SIGTERM.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-pub(super) fn connect(cluster: &Cluster, store: &Arc<Store>) {
-    let store = Arc::downgrade(store);
-    cluster.watch_overflow(move |ids| match store.upgrade() {
-        Some(store) => store.find_unwritten(ids),
-        None => vec![true; ids.len()],
-    });
-}
 
 /// With replicas: the copies for full or stopping peers that this node has stored. Without replicas, the file of the queues has them.
 #[derive(Default)]
@@ -61,31 +52,24 @@ impl PersistedCopies {
 /// Without even its working space, the store is down, and its queue has the last changes.
 fn lacks_space(store: &Store) -> bool {
     let is_down = matches!(store.state(), State::Down(_));
-    store.has_overflow() || is_down && store.is_out_of_room() && !store.caps().is_shared
+    is_down && store.is_out_of_room() && !store.caps().is_shared
 }
 
-/// Call this after the workers have stopped. Returns whether peers have copies of the overflow.
-pub(super) async fn copy_to_peers(cluster: &Cluster, store: &Store) -> bool {
-    lacks_space(store)
-        && cluster.members().len() > 1
-        && timeout(COPY_TIMEOUT, cluster.copy_own_messages()).await == Ok(true)
-        && !store.has_unwritten_delayed()
-}
-
-/// Gives the operator the time to free space for messages that exist nowhere else. Returns how many stay unwritten.
-pub(super) async fn await_space(store: &Store) -> usize {
+/// Gives the operator the time to free space for messages that exist nowhere else. Returns whether they are written.
+pub(super) async fn await_space(store: &Store) -> bool {
     if !lacks_space(store) {
-        return 0;
+        return true;
     }
     let seconds = SPACE_TIMEOUT.as_secs();
     tracing::error!("the disk has no space for some wills or events: free space within {seconds} s to keep them");
     let written = async {
-        while store.flush().await.is_err() || store.has_overflow() {
+        while store.flush().await.is_err() {
             sleep(POLL_INTERVAL).await;
         }
     };
-    if timeout(SPACE_TIMEOUT, written).await.is_err() {
+    let is_written = timeout(SPACE_TIMEOUT, written).await.is_ok();
+    if !is_written {
         tracing::error!("stopping although the disk has no space: wills or events may be lost");
     }
-    store.count_overflow()
+    is_written
 }
