@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{self, Millis};
 use crate::machine::Machine;
-use crate::story::{Storage, Story, StoryFamily};
+use crate::story::{Storage, Story, StoryFamily, has_deep_queues};
 use crate::{history, log, network};
 
 const MAX_STEP: Millis = 48;
@@ -43,7 +43,6 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Sources
         format!("persistence.replicas={}", u8::from(story.storage == Storage::Replicas)),
         format!("persistence.commit_delay={}ms", story.commit_delay),
         "persistence.disk.reserve=0".into(),
-        "persistence.queue_depth=100000".into(),
         "sys.interval=0s".into(),
         format!("mqtt.session_expiry={}", crate::client::SESSION_EXPIRY_SECONDS),
         // Every other output has QoS 1, as those for bridges have.
@@ -53,6 +52,9 @@ pub(crate) fn configure(node: usize, story: &Story, directory: &Path) -> Sources
         format!("cluster.seeds=[{}]", seeds.join(",")),
         "cluster.secret=only-for-simulated-nodes".into(),
     ];
+    if !has_deep_queues(story.nodes, story.storage) {
+        set.push("persistence.queue_depth=100000".into());
+    }
     set.extend(story.has_history.then(|| format!("history.{}.topic=['m/#']", history::NAME)));
     set.extend(story.backlog.iter().flat_map(crate::backlog::Plan::settings));
     if story.theme == StoryFamily::Exclusive {

@@ -354,3 +354,8 @@ impl fmt::Display for Story {
         self.faults.iter().try_for_each(|fault| write!(f, ", {fault}"))
     }
 }
+
+/// A cluster without replicas limits each queue to 1,000 messages by default.
+pub(crate) fn has_deep_queues(nodes: usize, storage: Storage) -> bool {
+    nodes == 1 || storage == Storage::Replicas
+}

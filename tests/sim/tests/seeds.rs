@@ -67,7 +67,7 @@ fn moved_sessions_get_the_last_messages_of_an_offline_store() {
 }
 
 #[test]
-fn fenced_node_retracts_all_its_refused_messages() {
+fn repeats_after_a_fence_keep_their_order() {
     assert_guarantees(StoryFamily::Faults, 1188..1189);
 }
 

@@ -16,6 +16,8 @@ const ORDINARY_FILTER: &str = "news/+";
 const RETRY_DELAY: Millis = 150;
 /// A node has ended a connection at most this long before its client notices.
 const MAX_CLOSE_DELAY: Millis = 60;
+/// Less than a socket holds, because a simulated client cannot wait for it.
+const MAX_IN_FLIGHT_BYTES: usize = 100_000;
 const RECEIVE_MAXIMUM: u8 = 0x21;
 const PUBACK: u8 = 0x40;
 const PUBREC: u8 = 0x50;
@@ -112,7 +114,8 @@ impl Client {
     }
 
     pub(super) fn can_publish(&self) -> bool {
-        self.is_connected() && self.in_flight.len() < usize::from(self.profile.window)
+        let bytes: usize = self.in_flight.values().map(Vec::len).sum();
+        self.is_connected() && self.in_flight.len() < usize::from(self.profile.window) && bytes < MAX_IN_FLIGHT_BYTES
     }
 
     const fn socket(&self) -> Option<u64> {
@@ -286,6 +289,7 @@ impl Client {
         tracing::debug!(client = self.name, code, "gets the acknowledgement of message {number}");
         self.in_flight.remove(&id);
         if code >= MIN_ERROR_CODE {
+            world.observed.backlog.refused += 1;
             return;
         }
         world.observed.backlog.messages[number].acknowledged_at.get_or_insert(clock::now());

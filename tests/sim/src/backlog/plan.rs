@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::clock::Millis;
 use crate::random::Random;
-use crate::story::{Lag, Storage, Story, StoryFamily};
+use crate::story::{Lag, Storage, Story, StoryFamily, has_deep_queues};
 
 const STRATEGIES: [&str; 6] = ["round_robin", "random", "sticky", "local", "hash_clientid", "hash_topic"];
 /// The payload under a byte limit. It is large, so that the exact overhead of a message hardly matters.
@@ -13,14 +13,28 @@ const LARGE_PAYLOAD: usize = 2000;
 const MAX_OVERHEAD: usize = 150;
 /// The time that a change needs from a client to all nodes, if nothing is slow.
 const PROPAGATION_TIME: Millis = 50;
+/// The payload under the smallest quota, which then holds about 60 messages.
+const HUGE_PAYLOAD: usize = 16_000;
+
+/// What bounds a queue.
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    Depth {
+        when_full: &'static str,
+    },
+    Bytes {
+        when_full: &'static str,
+    },
+    /// The default policy, which refuses new messages and drops none.
+    Quota,
+}
 
 #[derive(Debug)]
 pub(crate) struct Plan {
     strategy: &'static str,
     queue_wait: &'static str,
-    when_full: &'static str,
-    limits_bytes: bool,
-    /// The number of messages that fit into one queue.
+    limit: Limit,
+    /// The number of messages that fit into one queue, unless the quota is the limit.
     pub(super) depth: usize,
     /// Publishers keep the backlog at this share of all queues.
     pub(super) fill_percent: usize,
@@ -53,11 +67,16 @@ pub(crate) fn story(mut random: Random) -> Story {
         1 if nodes > 1 => Some(Lag::Path { from: node, to: (node + 1) % nodes, delay }),
         _ => None,
     };
+    let when_full = random.pick(&["drop_oldest", "drop_newest"]);
+    let limit = match random.index(5) {
+        0 => Limit::Bytes { when_full },
+        1..=3 if has_deep_queues(nodes, storage) => Limit::Quota,
+        _ => Limit::Depth { when_full },
+    };
     let plan = Plan {
         strategy: random.pick(&STRATEGIES),
         queue_wait: random.pick(&["0s", "1s"]),
-        when_full: random.pick(&["drop_oldest", "drop_newest"]),
-        limits_bytes: random.one_in(5),
+        limit,
         depth: random.pick(&[20, 20, 25, 30, 40, 60]),
         fill_percent: random.pick(&[50, 70, 85, 95, 100, 140]),
         lag,
@@ -74,18 +93,26 @@ pub(crate) fn story(mut random: Random) -> Story {
 }
 
 impl Plan {
-    pub(crate) fn settings(&self) -> [String; 4] {
-        let limit = if self.limits_bytes {
-            format!("persistence.queue_bytes={}", self.depth * (LARGE_PAYLOAD + MAX_OVERHEAD))
-        } else {
-            format!("persistence.queue_depth={}", self.depth)
+    pub(crate) fn settings(&self) -> Vec<String> {
+        let dropping = |limit, when_full| vec![limit, format!("persistence.when_full={when_full}")];
+        let mut settings = match self.limit {
+            Limit::Depth { when_full } => dropping(format!("persistence.queue_depth={}", self.depth), when_full),
+            Limit::Bytes { when_full } => {
+                dropping(format!("persistence.queue_bytes={}", self.depth * (LARGE_PAYLOAD + MAX_OVERHEAD)), when_full)
+            }
+            Limit::Quota => vec!["persistence.queue_quota=1MiB".into()],
         };
-        [
-            limit,
-            format!("persistence.queue_wait={}", self.queue_wait),
-            format!("persistence.when_full={}", self.when_full),
-            format!("mqtt.shared_strategy={}", self.strategy),
-        ]
+        settings.push(format!("persistence.queue_wait={}", self.queue_wait));
+        settings.push(format!("mqtt.shared_strategy={}", self.strategy));
+        settings
+    }
+
+    /// The length beyond which a queue may drop messages.
+    pub(super) const fn dropping_depth(&self) -> Option<usize> {
+        match self.limit {
+            Limit::Depth { .. } | Limit::Bytes { .. } => Some(self.depth),
+            Limit::Quota => None,
+        }
     }
 
     pub(super) fn uses_hash(&self) -> bool {
@@ -93,7 +120,11 @@ impl Plan {
     }
 
     pub(super) const fn payload_size(&self) -> usize {
-        if self.limits_bytes { LARGE_PAYLOAD } else { 8 }
+        match self.limit {
+            Limit::Depth { .. } => 8,
+            Limit::Bytes { .. } => LARGE_PAYLOAD,
+            Limit::Quota => HUGE_PAYLOAD,
+        }
     }
 
     /// How long a node may be unaware of free space in a queue.
@@ -107,9 +138,8 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { strategy, queue_wait, when_full, depth, fill_percent, .. } = self;
-        let limit = if self.limits_bytes { "bytes for" } else { "depth" };
-        write!(f, "{strategy}, {limit} {depth}, {fill_percent} % full, wait {queue_wait}, {when_full}")?;
+        let Self { strategy, queue_wait, limit, depth, fill_percent, .. } = self;
+        write!(f, "{strategy}, {limit:?}, {depth} messages, {fill_percent} % full, wait {queue_wait}")?;
         self.restart.iter().try_for_each(|restart| write!(f, ", {restart:?}"))?;
         self.lag.iter().try_for_each(|lag| write!(f, ", slow {lag:?}"))
     }

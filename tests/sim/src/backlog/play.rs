@@ -58,7 +58,7 @@ pub(crate) fn play(story: &Story, plan: &Plan, root: &Path, mut random: Random) 
     let mut observed = std::mem::take(&mut runner.world.observed);
     match result {
         Ok(()) => {
-            let limits = Limits { depth: plan.depth, propagation_time: plan.propagation_time() };
+            let limits = Limits { depth: plan.dropping_depth(), propagation_time: plan.propagation_time() };
             observed.violations.extend(check::violations(&observed.backlog, limits));
         }
         Err(pending) => observed.report(Guarantee::Recovery, &pending),
@@ -294,7 +294,7 @@ impl Runner<'_> {
         let record = &self.world.observed.backlog;
         let wanted = record.members(clock::now()).count() * self.plan.depth * self.plan.fill_percent / 100;
         if record.messages.len() < MAX_MESSAGES {
-            self.publish(Target::Group, wanted.saturating_sub(record.undelivered()));
+            self.publish(Target::Group, (wanted + record.refused).saturating_sub(record.undelivered()));
         }
     }
 

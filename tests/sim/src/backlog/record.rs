@@ -8,6 +8,8 @@ use crate::clock::Millis;
 pub(crate) struct Record {
     /// In the order of publishing. The payload of a message is its index.
     pub(super) messages: Vec<Message>,
+    /// How many of them got an error code.
+    pub(super) refused: usize,
     pub(super) memberships: Vec<Membership>,
     /// The times in which the members were stable, connected and fast.
     pub(super) calm_periods: Vec<Range<Millis>>,

@@ -16,8 +16,8 @@ use crate::clock::{Millis, seconds};
 
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
-    /// The number of messages that fit into one queue.
-    pub(super) depth: usize,
+    /// The number of messages that fit into one queue. Without it, no acknowledged message may be dropped.
+    pub(super) depth: Option<usize>,
     /// How long a node may be unaware of free space in a queue.
     pub(super) propagation_time: Millis,
 }
@@ -46,15 +46,15 @@ struct Level {
     capacity: usize,
 }
 
-fn level(record: &Record, limits: Limits, at: Millis) -> Level {
-    let known = at.saturating_sub(limits.propagation_time);
+fn level(record: &Record, depth: usize, propagation_time: Millis, at: Millis) -> Level {
+    let known = at.saturating_sub(propagation_time);
     let copies = |message: &Message| match &message.deliveries[..] {
         [] => 1,
         deliveries => deliveries.iter().filter(|delivery| delivery.arrived_at >= known).count(),
     };
     let backlog = record.messages.iter().take_while(|message| message.sent_at <= at).map(copies).sum();
     let members = record.memberships.iter().filter(|member| member.time.start <= known && at < member.time.end);
-    Level { at, backlog, capacity: members.count() * limits.depth }
+    Level { at, backlog, capacity: members.count() * depth }
 }
 
 /// The time in which a message enters a queue.
@@ -63,10 +63,10 @@ fn publishing(message: &Message) -> Range<Millis> {
 }
 
 /// The highest n for which this message may have caused the n-th drop.
-fn excess(message: &Message, levels: &[Level], limits: Limits, scope: Scope) -> usize {
+fn excess(message: &Message, levels: &[Level], depth: usize, scope: Scope) -> usize {
     let time = publishing(message);
     let of_level = |level: &Level| match message.target {
-        Target::Member if scope == Scope::AllMessages => level.backlog.saturating_sub(limits.depth),
+        Target::Member if scope == Scope::AllMessages => level.backlog.saturating_sub(depth),
         Target::Member | Target::Group => level.backlog.saturating_sub(level.capacity),
     };
     levels.iter().filter(|level| time.contains(&level.at)).map(of_level).max().unwrap_or(0)
@@ -78,13 +78,14 @@ fn forbidden_drops(record: &Record, limits: Limits, scope: Scope) -> Option<Stri
         |number: &usize| messages[*number].acknowledged_at.is_some() && messages[*number].deliveries.is_empty();
     let counts = |number: &usize| scope == Scope::AllMessages || messages[*number].target == Target::Group;
     let lost: Vec<usize> = (0..messages.len()).filter(is_lost).filter(counts).collect();
-    if lost.is_empty() {
-        return None;
-    }
+    let first = *lost.first()?;
+    let Some(depth) = limits.depth else {
+        return Some(format!("{} messages are lost, the policy allows none: {}", lost.len(), describe(record, first)));
+    };
     let departures = record.memberships.iter().map(|member| member.time.end);
     let moments = messages.iter().map(|message| message.sent_at).chain(departures);
-    let levels: Vec<Level> = moments.map(|at| level(record, limits, at)).collect();
-    let excesses: Vec<usize> = messages.iter().map(|message| excess(message, &levels, limits, scope)).collect();
+    let levels: Vec<Level> = moments.map(|at| level(record, depth, limits.propagation_time, at)).collect();
+    let excesses: Vec<usize> = messages.iter().map(|message| excess(message, &levels, depth, scope)).collect();
     for (earlier, &number) in lost.iter().enumerate() {
         // The n-th drop cannot precede the n-th of the lost messages. It and all later drops each need their own cause.
         let is_cause = |(message, excess): &(&Message, &usize)| {

@@ -3,7 +3,7 @@
 use super::super::record::Delivery;
 use super::*;
 
-const LIMITS: Limits = Limits { depth: 3, propagation_time: 20 };
+const LIMITS: Limits = Limits { depth: Some(3), propagation_time: 20 };
 const LATE: Millis = 9000;
 
 /// Two members, and a job every 100 ms from 100 ms on. The jobs that are not lost arrive after the last one was sent.
@@ -114,4 +114,11 @@ fn device_changes_its_worker_only_if_one_of_the_two_comes_or_goes() {
     assert_eq!(violated(&record), [Guarantee::Shared]);
     record.leave(0, 150);
     assert_eq!(violated(&record), []);
+}
+
+#[test]
+fn default_policy_allows_no_drop() {
+    let limits = Limits { depth: None, ..LIMITS };
+    assert!(violations(&backlog(8, &[]), limits).is_empty());
+    assert_eq!(violations(&backlog(8, &[7]), limits).len(), 1);
 }
