@@ -49,6 +49,7 @@ struct PublishLengths {
 
 impl PublishLengths {
     /// `None` if the packet cannot be encoded.
+    #[inline(always)]
     fn compute(version: Version, publish: &PublishOut<'_>) -> Option<Self> {
         let is_v5 = version == Version::V5;
         let has_id = publish.qos != Qos::AtMostOnce;
@@ -89,6 +90,7 @@ pub fn publish_len(version: Version, publish: &PublishOut<'_>) -> usize {
 /// - QoS 1 or 2 without a packet identifier
 /// - neither topic nor alias
 /// - an alias or subscription identifier of 0
+#[inline]
 pub fn publish(out: &mut Vec<u8>, version: Version, publish: &PublishOut<'_>) -> bool {
     let Some(lengths) = PublishLengths::compute(version, publish) else {
         return false;

@@ -24,6 +24,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    #[inline]
     pub(super) fn new(seq: u64, delivery: Delivery) -> Self {
         let message = &delivery.message;
         let (size, expires_at) = (message.heap_size(), message.expires_at);

@@ -305,6 +305,7 @@ impl Inbound {
         self.free_if_empty();
     }
 
+    #[inline]
     pub(super) const fn is_idle(&self) -> bool {
         self.pending.is_none()
     }

@@ -304,6 +304,7 @@ impl Session {
 
     /// Whether nothing is queued, in flight, or waiting for an acknowledgement. [`Self::rest`] then has no effect.
     #[must_use]
+    #[inline]
     pub const fn is_at_rest(&self) -> bool {
         self.inbound.is_idle() && self.outbound.is_idle()
     }

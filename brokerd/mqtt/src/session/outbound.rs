@@ -86,6 +86,7 @@ pub(super) enum Bodies {
 }
 
 impl Outbound {
+    #[inline]
     pub(super) const fn is_idle(&self) -> bool {
         self.in_flight.is_none() && self.queue.is_none()
     }
@@ -139,19 +140,7 @@ impl Outbound {
         now: Time,
         out: &mut Outputs,
     ) {
-        let Some(connection) = connection else {
-            if self.queue.history_kib.is_some() {
-                return self.record(delivery, now, out);
-            }
-            if delivery.qos == Qos::AtMostOnce && !limits.queue.qos0 {
-                out.drop_delivery(DropReason::Qos0, delivery);
-                return;
-            }
-            let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
-            self.queue.is_persistent = true;
-            self.enqueue(delivery.clone(), &limits.queue, bound, false, now, out);
-            return;
-        };
+        let Some(connection) = connection else { return self.queue_for_offline(delivery, limits, now, out) };
         let is_free = !self.has_backlog() && out.has_capacity(limits.write_buffer) && !connection.is_on_hold;
         if is_free && delivery.qos == Qos::AtMostOnce {
             send_unexpired(delivery, None, connection, now, out);
@@ -172,6 +161,20 @@ impl Outbound {
             self.queue.is_persistent = *expiry > 0;
             self.enqueue(delivery.clone(), &limits.queue, bound, true, now, out);
         }
+    }
+
+    // Not inlined, so that a delivery to a connected client saves fewer registers.
+    #[inline(never)]
+    fn queue_for_offline(&mut self, delivery: &Delivery, limits: &SessionLimits, now: Time, out: &mut Outputs) {
+        if self.queue.history_kib.is_some() {
+            return self.record(delivery, now, out);
+        }
+        if delivery.qos == Qos::AtMostOnce && !limits.queue.qos0 {
+            return out.drop_delivery(DropReason::Qos0, delivery);
+        }
+        let bound = limits.queue.bound(false, delivery.published_qos()).at_least(&self.queue);
+        self.queue.is_persistent = true;
+        self.enqueue(delivery.clone(), &limits.queue, bound, false, now, out);
     }
 
     /// Assigns a sequence number if the session is stored.

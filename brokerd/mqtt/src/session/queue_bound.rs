@@ -257,6 +257,7 @@ pub(super) fn drop_as_expired(entry: &Entry, out: &mut Outputs) {
     }
 }
 
+#[inline]
 pub(super) fn record_removal(place: &Entry, changes: &mut Vec<Change>) {
     if place.is_stored() {
         changes.push(Change::Gone { seq: place.seq });

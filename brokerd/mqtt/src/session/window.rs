@@ -66,6 +66,7 @@ impl Window {
         self.list.iter_mut().filter(|one| !one.is_hole)
     }
 
+    #[inline]
     pub(super) fn push(&mut self, one: InFlight) {
         self.list.push_back(one);
     }
@@ -91,6 +92,7 @@ impl Window {
     }
 
     /// Removes a message. The positions of others change only if it is the first one and there are no holes.
+    #[inline]
     pub(super) fn take(&mut self, at: usize) -> Option<Entry> {
         if at > 0 || self.holes > 0 {
             return self.leave_tombstone(at);

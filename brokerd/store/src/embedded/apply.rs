@@ -46,7 +46,12 @@ impl<E: Engine> Embedded<E> {
         let mut live = self.index.lock();
         // A failure must precede the first change of the index.
         let mut admission = Admission::new(&self.engine, batches);
-        let admitted: Vec<bool> = batches.iter().map(|ops| admission.admit(ops)).collect::<Result<_, _>>()?;
+        let mut refused = Vec::new();
+        for (at, ops) in batches.iter().enumerate() {
+            if !admission.admit(ops)? {
+                refused.push(at);
+            }
+        }
         let mut commit = Commit {
             engine: &self.engine,
             index: &mut live,
@@ -60,8 +65,8 @@ impl<E: Engine> Embedded<E> {
             scratch: Vec::new(),
             has_refused: false,
         };
-        let outcomes =
-            batches.iter().zip(admitted).map(|(ops, has_room)| commit.add(ops, has_room)).collect::<Result<_, _>>()?;
+        let outcomes = batches.iter().enumerate().map(|(at, ops)| commit.add(ops, refused.binary_search(&at).is_err()));
+        let outcomes = outcomes.collect::<Result<_, _>>()?;
         let batch = commit.finish();
         self.engine.commit(batch, is_durable)?;
         self.update_stats(&live);

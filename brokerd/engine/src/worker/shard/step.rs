@@ -140,17 +140,20 @@ impl Shard {
         for (metric, count) in BY_QOS.iter().zip(tally.published) {
             counters.add(*metric, count);
         }
-        for (metric, count) in ACKS_SENT.iter().zip(tally.acks_sent).chain(ACKS_MISSED.iter().zip(tally.acks_missed)) {
-            counters.add(*metric, count);
-        }
-        counters.add(Counter::PacketsSent, published + tally.acks_sent.iter().sum::<u64>());
+        let acks_sent: u64 = tally.acks_sent.iter().sum();
+        counters.add(Counter::PacketsSent, published + acks_sent);
         counters.add(Counter::MessagesAcked, tally.acked);
-        counters.add(Counter::DeliveryDropped, tally.all_dropped());
-        counters.add(Counter::DeliveryDroppedQueueFull, tally.queue_full);
-        counters.add(Counter::DeliveryDroppedQos0, tally.qos0_away);
-        counters.add(Counter::DeliveryDroppedTooLarge, tally.too_large);
-        counters.add(Counter::DeliveryDroppedExpired, tally.expired);
-        if tally.control_character + tally.properties_omitted > 0 {
+        if acks_sent > 0 {
+            ACKS_SENT.iter().zip(tally.acks_sent).for_each(|(metric, count)| counters.add(*metric, count));
+        }
+        // Most turns have none of these.
+        if tally.acks_missed.iter().sum::<u64>() + tally.all_dropped() + tally.properties_omitted > 0 {
+            ACKS_MISSED.iter().zip(tally.acks_missed).for_each(|(metric, count)| counters.add(*metric, count));
+            counters.add(Counter::DeliveryDropped, tally.all_dropped());
+            counters.add(Counter::DeliveryDroppedQueueFull, tally.queue_full);
+            counters.add(Counter::DeliveryDroppedQos0, tally.qos0_away);
+            counters.add(Counter::DeliveryDroppedTooLarge, tally.too_large);
+            counters.add(Counter::DeliveryDroppedExpired, tally.expired);
             counters.add(Counter::DeliveryDroppedControlCharacter, tally.control_character);
             counters.add(Counter::DeliveryPropertiesOmitted, tally.properties_omitted);
         }

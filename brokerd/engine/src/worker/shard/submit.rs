@@ -19,6 +19,7 @@ use crate::worker::sessions::entry::{MoveState, NEVER};
 use crate::worker::sessions::table::{SessionHandle, Slot};
 use crate::worker::shard::{Shard, history_limits};
 
+const MAX_RESERVED_OPS: usize = 1024;
 /// Batches that may wait before the worker refuses a CONNECT that needs the store. Connected clients are not read
 /// meanwhile, so only work in progress adds more.
 const MAX_WAITING_BATCHES: usize = 64;
@@ -86,6 +87,8 @@ impl Shard {
             }
             return;
         }
+        // The next batch is likely as long, and growing would copy it several times.
+        journal.ops.reserve(changes.ops.len().min(MAX_RESERVED_OPS));
         journal.last = changes.number;
         journal.has_submitted = true;
         journal.moves.end_batch(changes.number);
