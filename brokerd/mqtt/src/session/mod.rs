@@ -276,8 +276,11 @@ impl Session {
     }
 
     /// Sends waiting messages, as far as window and write buffer allow. Call this after flushing the write buffer.
+    #[inline]
     pub fn pump(&mut self, limits: &SessionLimits, now: Time, out: &mut Outputs) {
-        if let Some(connection) = self.connection.as_deref_mut() {
+        if self.outbound.has_backlog()
+            && let Some(connection) = self.connection.as_deref_mut()
+        {
             self.outbound.send_backlog(connection, limits, now, out);
         }
     }
