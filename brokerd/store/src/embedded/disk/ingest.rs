@@ -13,7 +13,7 @@ use crate::error::StoreError;
 
 /// Each ingestion adds up to two runs of files, and each read checks all runs. With this many, a compaction starts.
 const COMPACTION_RUNS: usize = 20;
-/// The engine halts all writes at 30 runs.
+/// Commits slow down at 30 runs.
 const MAX_RUNS: usize = 24;
 
 impl Disk {

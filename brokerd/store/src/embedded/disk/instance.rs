@@ -50,6 +50,7 @@ impl Instance {
             .worker_threads_unchecked(threads)
             .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
             .manual_journal_persist(true)
+            .disable_write_stalls(true) // they last as long as a compaction of the whole table: see `Self::is_behind`
             .max_cached_files(Some(max_open_files()))
             .open()?;
         let table = |(table, name)| database.keyspace(name, || options(settings, table));
@@ -84,8 +85,8 @@ impl Instance {
         self.tables.iter().map(|table| table.tree.l0_run_count()).max().unwrap_or(0)
     }
 
-    /// Whether the engine would block a commit until its threads have flushed or compacted.
-    pub(super) fn halts_writes(&self) -> bool {
+    /// Whether flushes or compactions are so far behind that commits have to give way.
+    pub(super) fn is_behind(&self) -> bool {
         self.most_runs() >= 30 || self.tables.iter().any(|table| table.sealed_memtable_count() >= 4)
     }
 

@@ -125,9 +125,9 @@ impl Disk {
         let shared = &*self.shared;
         let mut journal_bytes = shared.journal_bytes.lock();
         shared.release_ballast_if_needed();
-        if instance.halts_writes() {
+        if instance.is_behind() {
             shared.checkpoint(instance, &mut journal_bytes)?;
-            if instance.halts_writes() {
+            if instance.is_behind() {
                 return Err(shared.mark_dead(&std::io::Error::other("there is too little space to compact").into()));
             }
         }
@@ -144,9 +144,16 @@ impl Disk {
     /// Slows down commits that add runs faster than they are merged.
     fn wait_for_compaction(&self) {
         let deadline = Instant::now() + MAX_STALL;
-        while self.shared.instance().is_ok_and(|it| it.most_runs() >= MAX_RUNS) && Instant::now() < deadline {
+        while self.shared.instance().is_ok_and(|it| must_slow_down(&it)) && Instant::now() < deadline {
             std::thread::park_timeout(Duration::from_millis(10));
         }
+    }
+}
+
+fn must_slow_down(instance: &Instance) -> bool {
+    match instance.mode {
+        Mode::Normal => instance.is_behind(),
+        Mode::LowSpace => instance.most_runs() >= MAX_RUNS,
     }
 }
 
@@ -171,7 +178,7 @@ impl Engine for Disk {
         if batch.is_empty() {
             return Ok(());
         }
-        if instance.mode == Mode::LowSpace && instance.most_runs() >= MAX_RUNS {
+        if must_slow_down(&instance) {
             drop(instance);
             self.wait_for_compaction();
             instance = self.shared.instance()?;
