@@ -54,6 +54,8 @@ pub(super) struct Queue {
     max_size: usize,
     /// Whether a message has exactly that size.
     is_max_exact: bool,
+    /// Whether a message has had an expiry. Other queues need no search for expired ones.
+    has_had_expiry: bool,
     /// The size limit, if this is the queue of a history. Such a queue has no priorities. KiB fit into the padding.
     pub(super) history_kib: Option<NonZeroU32>,
     /// The number and the size of the messages at QoS 0.
@@ -74,6 +76,7 @@ impl EmptyValue for Queue {
         uncounted_from: None,
         max_size: 0,
         is_max_exact: false,
+        has_had_expiry: false,
         history_kib: None,
         qos0: (0, 0),
         is_persistent: false,
@@ -119,6 +122,11 @@ impl Queue {
         self.uncounted_from
     }
 
+    /// A history sets the expiry of its messages later.
+    pub(super) const fn may_expire(&self) -> bool {
+        self.has_had_expiry || self.history_kib.is_some()
+    }
+
     pub(super) const fn qos0(&self) -> (usize, usize) {
         self.qos0
     }
@@ -130,6 +138,7 @@ impl Queue {
 
     #[inline]
     fn count_in(&mut self, entry: &Entry) {
+        self.has_had_expiry |= entry.expires_at.is_some();
         self.bytes += entry.size;
         if entry.qos == Qos::AtMostOnce {
             self.qos0 = (self.qos0.0 + 1, self.qos0.1 + entry.size);
@@ -188,6 +197,7 @@ impl Queue {
         let may_join = rank.0.is_none() && self.unranked.len() >= MIN_ENTRIES_FOR_RUNS;
         if may_join && self.unranked.back_mut().is_some_and(|last| last.absorb(&place, run_bytes)) {
             (self.bytes, self.folded, self.is_max_exact) = (self.bytes + place.size, self.folded + 1, false);
+            self.has_had_expiry |= place.expires_at.is_some();
         } else {
             self.push(place, rank, priorities);
         }

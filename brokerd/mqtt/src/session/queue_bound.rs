@@ -233,7 +233,7 @@ impl Outbound {
     }
 
     pub(super) fn drop_expired(&mut self, now: Time, out: &mut Outputs) {
-        if !self.queue.iter().any(|place| place.is_expired(now)) {
+        if !self.queue.may_expire() || !self.queue.iter().any(|place| place.is_expired(now)) {
             return;
         }
         for expired in self.queue.extract(|place| place.is_expired(now)) {
