@@ -2728,6 +2728,9 @@ pub struct LargeQueue {
     /// For how long its client has taken none of these messages.
     #[prost(uint64, tag = "5")]
     pub waiting_seconds: u64,
+    /// The oldest of them has waited at least this long.
+    #[prost(uint64, tag = "6")]
+    pub oldest_seconds: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetainedMessage {

@@ -121,6 +121,21 @@ async fn largest_queue_refuses_and_loses_nothing() {
 }
 
 #[tokio::test]
+async fn status_shows_the_age_of_a_large_queue() {
+    let node = Node::start(on("disk")).await;
+    go_offline(&node, "collector", "t").await;
+    publisher(&node).await.publish_numbers("t", 0..1500).await;
+    eventually(MAX_WAIT, "the oldest message has an age", async || {
+        let status = node.ctl().run(&["status"]).await.ok();
+        let queue = &status["store"]["large_queues"][0];
+        let is_shown =
+            queue["clientid"] == "collector" && queue["messages"] == 1500 && queue["oldest_s"].as_u64() > Some(0);
+        if is_shown { Ok(()) } else { Err(status.to_string()) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn abandoned_queue_keeps_its_newest_messages_for_a_week() {
     let mut node = Node::start(with_small_quota("disk").set("persistence.abandoned_after", "0s")).await;
     go_offline(&node, "archive", "pictures").await;

@@ -143,16 +143,18 @@ struct QueueDocument<'a> {
     bytes: u64,
     growth_bytes_per_s: i64,
     waiting_s: u64,
+    oldest_s: u64,
 }
 
 impl<'a> QueueDocument<'a> {
-    fn new(LargeQueue { client_id, messages, bytes, growth, waiting_seconds }: &'a LargeQueue) -> Self {
+    fn new(LargeQueue { client_id, messages, bytes, growth, waiting_seconds, oldest_seconds }: &'a LargeQueue) -> Self {
         Self {
             clientid: client_id,
             messages: *messages,
             bytes: *bytes,
             growth_bytes_per_s: *growth,
             waiting_s: *waiting_seconds,
+            oldest_s: *oldest_seconds,
         }
     }
 }
@@ -192,11 +194,11 @@ fn render_queues(store: &Store, out: &mut dyn Write) -> Result<(), Failure> {
         return Ok(());
     }
     writeln!(out, "Queues use {} of {} bytes", store.queued_bytes, store.queue_quota_bytes)?;
-    for LargeQueue { client_id, messages, bytes, growth, waiting_seconds } in &store.large_queues {
+    for LargeQueue { client_id, messages, bytes, growth, waiting_seconds, oldest_seconds } in &store.large_queues {
         let client = printable(client_id);
         writeln!(
             out,
-            "  {client}: {messages} messages, {bytes} bytes, {growth:+} a second; none taken for {waiting_seconds} s"
+            "  {client}: {messages} messages, {bytes} bytes, {growth:+} a second; oldest {oldest_seconds} s, none taken for {waiting_seconds} s"
         )?;
     }
     Ok(())

@@ -80,8 +80,10 @@ impl StoredData {
     }
 }
 
-fn large_queue(LargeQueue { client_id, messages, bytes, growth, waiting_seconds }: LargeQueue) -> wire::LargeQueue {
-    wire::LargeQueue { client_id: client_id.to_string(), messages, bytes, growth, waiting_seconds }
+fn large_queue(
+    LargeQueue { client_id, messages, bytes, growth, waiting_seconds, oldest_seconds }: LargeQueue,
+) -> wire::LargeQueue {
+    wire::LargeQueue { client_id: client_id.to_string(), messages, bytes, growth, waiting_seconds, oldest_seconds }
 }
 
 fn commit_mode_name(store: &Store) -> &'static str {

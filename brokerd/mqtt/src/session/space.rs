@@ -83,6 +83,13 @@ impl Session {
         self.outbound.queue.waiting_since.filter(|_| !self.outbound.queue.is_empty())
     }
 
+    /// The sequence number of the first message that a stored session has not delivered.
+    #[must_use]
+    pub fn first_undelivered_seq(&self) -> Option<u64> {
+        let in_flight = self.outbound.in_flight.iter().filter(|one| !one.is_released).map(|one| &one.entry);
+        in_flight.chain(self.outbound.queue.front()).map(|entry| entry.seq).find(|seq| *seq > 0)
+    }
+
     /// Sets [`Self::waiting_since`] of a queue that has come from a store or another node.
     pub fn assume_waiting_since(&mut self, since: Time) {
         if let Some(queue) = self.outbound.queue.existing() {

@@ -5,10 +5,11 @@ use brokerd_engine::worker::{LargeQueue, Workers};
 
 type Metric = (&'static str, &'static str, fn(&LargeQueue) -> u64);
 
-const METRICS: [Metric; 3] = [
+const METRICS: [Metric; 4] = [
     ("brokerd_large_queue_messages", "Messages in the queue", |it| it.messages),
     ("brokerd_large_queue_bytes", "Size of these messages; `deriv` shows the growth", |it| it.bytes),
     ("brokerd_large_queue_waiting_seconds", "How long its client has taken none of them", |it| it.waiting_seconds),
+    ("brokerd_large_queue_oldest_seconds", "How long the oldest of them has waited, at least", |it| it.oldest_seconds),
 ];
 
 /// The name in Prometheus and the help of each metric that a large queue has.

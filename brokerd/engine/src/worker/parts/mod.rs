@@ -19,6 +19,7 @@ pub(crate) mod outbox;
 pub(crate) mod paging;
 pub(crate) mod presence;
 pub(crate) mod queue_shares;
+pub(crate) mod queue_age;
 pub(crate) mod queue_space;
 pub(crate) mod queued_wills;
 pub(crate) mod refused_filters;

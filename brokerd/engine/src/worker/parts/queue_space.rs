@@ -12,6 +12,7 @@ use mqtt::{MessageId, Time};
 use parking_lot::Mutex;
 use platform::hash::{HashMap, HashSet};
 
+use crate::worker::parts::queue_age::{QueueAge, QueueEnds};
 use crate::worker::sessions::table::SessionHandle;
 
 /// More than any machine has, and small enough for sums.
@@ -28,6 +29,8 @@ pub struct LargeQueue {
     pub growth: i64,
     /// For how long its client has taken none of these messages.
     pub waiting_seconds: u64,
+    /// The oldest of them has waited at least this long.
+    pub oldest_seconds: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,13 +119,13 @@ impl NodeQueueSpace {
 
     pub(crate) fn usage(&self) -> QueueUsage {
         let mut large: Vec<LargeQueue> = self.large_by_worker.lock().values().flatten().cloned().collect();
-        keep_largest(&mut large);
+        keep_largest(&mut large, |queue| queue.bytes);
         QueueUsage { used: self.used(), quota: self.quota.load(Relaxed), large }
     }
 }
 
-fn keep_largest(queues: &mut Vec<LargeQueue>) {
-    queues.sort_by_key(|queue| Reverse(queue.bytes));
+fn keep_largest<T>(queues: &mut Vec<T>, bytes: impl Fn(&T) -> u64) {
+    queues.sort_by_key(|queue| Reverse(bytes(queue)));
     queues.truncate(MAX_LARGE_QUEUES);
 }
 
@@ -131,7 +134,9 @@ fn keep_largest(queues: &mut Vec<LargeQueue>) {
 pub(crate) struct QueueSpace {
     counted: i64,
     round_bytes: u64,
-    round_large: Vec<LargeQueue>,
+    round_large: Vec<(LargeQueue, QueueEnds)>,
+    /// Of the large queues of the last round.
+    ages: HashMap<Arc<str>, QueueAge>,
     last_round: Time,
     /// The shared messages of the sessions that were restored since the last round.
     pub(crate) restored_holders: HashMap<MessageId, Holders>,
@@ -145,11 +150,11 @@ impl QueueSpace {
         node.counted.fetch_add(growth, Relaxed);
     }
 
-    pub(crate) fn count(&mut self, bytes: usize, large: Option<LargeQueue>) {
+    pub(crate) fn count(&mut self, bytes: usize, large: Option<(LargeQueue, QueueEnds)>) {
         self.round_bytes += bytes as u64;
         self.round_large.extend(large);
         if self.round_large.len() > 2 * MAX_LARGE_QUEUES {
-            keep_largest(&mut self.round_large);
+            keep_largest(&mut self.round_large, |(queue, _)| queue.bytes);
         }
     }
 
@@ -159,14 +164,18 @@ impl QueueSpace {
         self.restored_holders = HashMap::default();
         let millis = now.since(std::mem::replace(&mut self.last_round, now)).max(1) as i64;
         let mut large = std::mem::take(&mut self.round_large);
-        keep_largest(&mut large);
+        keep_largest(&mut large, |(queue, _)| queue.bytes);
+        let mut ages = std::mem::take(&mut self.ages);
         let mut all = node.large_by_worker.lock();
         let earlier = all.entry(worker).or_default();
-        for queue in &mut large {
+        for (queue, ends) in &mut large {
+            let mut age = ages.remove(&queue.client_id).unwrap_or_default();
+            queue.oldest_seconds = age.update(*ends, now) / 1000;
+            self.ages.insert(queue.client_id.clone(), age);
             let before = earlier.iter().find(|it| it.client_id == queue.client_id).map_or(queue.bytes, |it| it.bytes);
             queue.growth = (queue.bytes as i64 - before as i64) * 1000 / millis;
         }
-        *earlier = large;
+        *earlier = large.into_iter().map(|(queue, _)| queue).collect();
     }
 }
 

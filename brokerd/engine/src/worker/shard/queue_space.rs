@@ -8,6 +8,7 @@ use mqtt::session::{AtShare, FullState, QueueLimits, Sharing, WhenFull};
 use store::{Store, Survives};
 
 use crate::worker::mailbox::command::Command;
+use crate::worker::parts::queue_age::QueueEnds;
 use crate::worker::parts::queue_space::{FullPolicy, LargeQueue, Measurement, QueueFill, UNLIMITED};
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
@@ -56,7 +57,8 @@ fn quota_of_store(shared: &Shared, store: &Store) -> (u64, Option<u64>) {
         return (DATABASE_QUOTA.min(half), None);
     }
     let usable = disk.disk_bytes.saturating_add(disk.free_bytes.saturating_sub(disk.reserve_bytes));
-    (usable / if shared.mode.has_replicas() { 3 } else { 2 }, Some(disk.disk_bytes))
+    let stored = (!platform::simulation::is_active()).then_some(disk.disk_bytes); // simulated tables have no files
+    (usable / if shared.mode.has_replicas() { 3 } else { 2 }, stored)
 }
 
 fn quota_of_memory(shared: &Shared, spare: u64) -> u64 {
@@ -202,12 +204,17 @@ pub(super) fn count(shard: &mut Shard, slot: Slot) {
     entry.session.assume_waiting_since(now);
     let (session, (.., messages, bytes)) = (&entry.session, entry.session.depths());
     let waited = session.waiting_since().map_or(0, |since| now.since(since));
-    let large = (messages >= DEFAULT_QUEUE_DEPTH || bytes >= DEFAULT_QUEUE_BYTES / 8).then(|| LargeQueue {
-        client_id: session.client_id().clone(),
-        messages: messages as u64,
-        bytes: bytes as u64,
-        growth: 0,
-        waiting_seconds: waited / 1000,
+    let large = (messages >= DEFAULT_QUEUE_DEPTH || bytes >= DEFAULT_QUEUE_BYTES / 8).then(|| {
+        let queue = LargeQueue {
+            client_id: session.client_id().clone(),
+            messages: messages as u64,
+            bytes: bytes as u64,
+            growth: 0,
+            waiting_seconds: waited / 1000,
+            oldest_seconds: 0,
+        };
+        let (last_seq, waiting_since) = (session.last_seq(), now.before_millis(waited));
+        (queue, QueueEnds { first_seq: session.first_undelivered_seq().unwrap_or(last_seq), last_seq, waiting_since })
     });
     if session.expiry() > 0 {
         shard.queue_space.count(session.occupied_bytes(), large);
