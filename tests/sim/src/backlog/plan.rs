@@ -13,7 +13,9 @@ const LARGE_PAYLOAD: usize = 2000;
 const MAX_OVERHEAD: usize = 150;
 /// The time that a change needs from a client to all nodes, if nothing is slow.
 const PROPAGATION_TIME: Millis = 50;
-/// The payload under the smallest quota, which then holds about 60 messages.
+/// The smallest that a node allows.
+const QUOTA: usize = 1 << 20;
+/// The payload under the quota, which then holds about 60 messages.
 const HUGE_PAYLOAD: usize = 16_000;
 
 /// What bounds a queue.
@@ -100,7 +102,7 @@ impl Plan {
             Limit::Bytes { when_full } => {
                 dropping(format!("persistence.queue_bytes={}", self.depth * (LARGE_PAYLOAD + MAX_OVERHEAD)), when_full)
             }
-            Limit::Quota => vec!["persistence.queue_quota=1MiB".into()],
+            Limit::Quota => vec![format!("persistence.queue_quota={QUOTA}")],
         };
         settings.push(format!("persistence.queue_wait={}", self.queue_wait));
         settings.push(format!("mqtt.shared_strategy={}", self.strategy));
@@ -112,6 +114,14 @@ impl Plan {
         match self.limit {
             Limit::Depth { .. } | Limit::Bytes { .. } => Some(self.depth),
             Limit::Quota => None,
+        }
+    }
+
+    /// The number of messages that exceeds the quota, if that is the limit.
+    pub(super) const fn messages_beyond_quota(&self) -> Option<usize> {
+        match self.limit {
+            Limit::Depth { .. } | Limit::Bytes { .. } => None,
+            Limit::Quota => Some(2 * QUOTA / HUGE_PAYLOAD),
         }
     }
 

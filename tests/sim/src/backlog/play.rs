@@ -28,6 +28,7 @@ const TIMEOUT: Millis = 90_000;
 const QUIET_TIME: Millis = 2500;
 /// Keeps a seed cheap.
 const MAX_MESSAGES: usize = 400;
+const MESSAGES_PER_BURST: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
 enum Change {
@@ -84,6 +85,9 @@ impl Runner<'_> {
         self.publish_ordinary(self.plan.depth / 2);
         self.is_filling = true;
         self.change_group(6);
+        if let Some(count) = self.plan.messages_beyond_quota() {
+            self.exhaust_quota(count)?;
+        }
         if let Some(restart) = self.plan.restart {
             self.restart_node(restart, story.storage)?;
         }
@@ -115,7 +119,8 @@ impl Runner<'_> {
                 qos: if is_persistent { self.random.pick(&[1, 2]) } else { 1 },
                 window: self.random.pick(&[1, 2, 5, 8]),
                 is_persistent,
-                has_ordinary_subscription: worker == PERMANENT_MEMBER && self.random.one_in(3),
+                has_ordinary_subscription: worker == PERMANENT_MEMBER
+                    && (self.random.one_in(3) || self.plan.messages_beyond_quota().is_some()),
             };
             self.clients.push(Client::new(worker, "worker", profile));
             if worker < members {
@@ -150,6 +155,25 @@ impl Runner<'_> {
                 self.apply(worker, change);
             }
         }
+    }
+
+    /// Fills the queue of an offline worker until it refuses. The rest of the story begins with that full queue.
+    fn exhaust_quota(&mut self, count: usize) -> Result<(), String> {
+        tracing::warn!("a queue reaches its share");
+        self.is_filling = false;
+        self.await_clients()?;
+        self.apply(PERMANENT_MEMBER, Change::GoOffline);
+        let last = self.world.observed.backlog.messages.len() + count;
+        while self.world.observed.backlog.refused == 0 {
+            if self.world.observed.backlog.messages.len() >= last {
+                return Err("a queue accepts twice the quota".into());
+            }
+            self.publish(Target::Member, MESSAGES_PER_BURST);
+            self.run_for(POLL_INTERVAL);
+            self.await_clients()?;
+        }
+        self.is_filling = true;
+        Ok(())
     }
 
     fn apply(&mut self, client: usize, change: Change) {
