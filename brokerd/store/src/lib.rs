@@ -78,7 +78,6 @@ pub use format::{
 };
 pub use front::queued_ids::{QueuedIds, REPEATS_NOTE};
 pub use record::{HISTORY_PREFIX, successor_id, superseded_id};
-pub use reserve::drop_replaced_will;
 
 /// The log message after changes went to another server than before.
 #[cfg(any(feature = "redis", feature = "sql"))]

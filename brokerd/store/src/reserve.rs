@@ -18,8 +18,6 @@ const WHOLE_RESERVE_MARK: MessageId = MessageId { worker: 2, ..RESERVE_MARK };
 const MUST_FIT_MARK: MessageId = MessageId { worker: 3, ..RESERVE_MARK };
 /// The number 4 belongs to a note.
 const WORKING_SPACE_MARK: MessageId = MessageId { worker: 5, ..RESERVE_MARK };
-/// With the origin of the row that the next change deletes.
-const REPLACED_MARK: MessageId = MessageId { worker: 6, ..RESERVE_MARK };
 
 impl Op {
     /// Lets its batch use [`crate::Store::space_for_due_messages`], because the batch moves messages that were accepted
@@ -46,19 +44,6 @@ impl Op {
     pub const fn use_working_space() -> Self {
         Self::DropDelayed(WORKING_SPACE_MARK)
     }
-}
-
-/// Deletes the row of a will whose batch also puts it into the outbox. A full store skips the other deletions of a refused
-/// batch, but takes its notes. So a crash would publish the will from both places.
-#[must_use]
-pub const fn drop_replaced_will(id: MessageId) -> [Op; 2] {
-    [Op::DropDelayed(MessageId { origin: id.origin, ..REPLACED_MARK }), Op::DropDelayed(id)]
-}
-
-/// Whether these changes end with those of [`drop_replaced_will`].
-pub(crate) fn ends_with_replaced_will(ops: &[Op]) -> bool {
-    let [.., Op::DropDelayed(mark), Op::DropDelayed(id)] = ops else { return false };
-    *mark == MessageId { origin: id.origin, ..REPLACED_MARK }
 }
 
 pub(crate) fn may_use_working_space(ops: &[Op]) -> bool {

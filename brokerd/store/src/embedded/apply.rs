@@ -17,7 +17,7 @@ use crate::legacy::Form;
 use crate::note::Note;
 use crate::op::{Body, Entry, Op, Outcome, cancels_receipt};
 use crate::record::{Sid, Stamp};
-use crate::reserve::{drop_of_predecessor, ends_with_replaced_will};
+use crate::reserve::drop_of_predecessor;
 
 /// Up to this size, a range is removed without reading which entries exist.
 const MAX_BLIND_DELETE_RANGE: u64 = 64;
@@ -80,7 +80,7 @@ impl<E: Engine> Commit<'_, E> {
         let is_unreceived = cancels_receipt(ops, |op| op.owner().is_some_and(|owner| is_refused(self.index, owner)));
         let mut outcome = Outcome { is_unreceived, ..Outcome::default() };
         self.has_refused |= !has_room;
-        for (place, op) in ops.iter().enumerate() {
+        for op in ops {
             if let Some(owner) = op.owner().filter(|owner| is_refused(self.index, *owner)) {
                 outcome.fenced.push(owner.0);
                 continue;
@@ -99,7 +99,7 @@ impl<E: Engine> Commit<'_, E> {
             {
                 continue;
             }
-            if outcome.is_full && matches!(op, Op::DropDelayed(_)) && !ends_with_replaced_will(&ops[..=place]) {
+            if outcome.is_full && matches!(op, Op::DropDelayed(_)) {
                 continue;
             }
             self.apply_op(op)?;

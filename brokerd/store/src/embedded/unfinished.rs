@@ -14,6 +14,9 @@ use crate::format::{self, InFlight};
 use crate::op::Body;
 use crate::record::Sid;
 
+/// As many wills as a node remembers.
+const MAX_RECENT_IDS: u64 = 65_536;
+
 #[derive(Debug, Default)]
 pub(super) struct UnfinishedDeliveries {
     pub(super) queue: Vec<Waiting>,
@@ -142,20 +145,33 @@ impl<E: Engine> Embedded<E> {
         })
     }
 
-    /// Skips unreadable entries, which a fetch reports.
+    /// Skips unreadable entries, which a fetch reports, and the middle of a deep queue, because repeats are recent.
     pub(super) fn scan_queued_ids(&self, sids: &RangeInclusive<Sid>) -> Result<Vec<QueuedId>, StoreError> {
         let mut found = Vec::new();
-        let (from, to) = (keys::row_key(*sids.start(), 0), keys::row_key(*sids.end(), u64::MAX));
-        self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
-            if let Ok(entry) = format::decode_entry(value) {
-                let id = match entry.body {
-                    Body::Inline(message) => message.id,
-                    Body::Shared(id, _) => id,
-                };
-                found.push(QueuedId { sid: keys::parse_row(key).0, id, shared: entry.shared.map(u32::from) });
+        let (mut next, to) = (Some(keys::row_key(*sids.start(), 0)), keys::row_key(*sids.end(), u64::MAX));
+        let mut counted = (*sids.start(), 0);
+        while let Some(from) = next.take() {
+            let mut deep = None;
+            self.engine.scan(Table::Queue, (Bound::Included(&from), Bound::Included(&to)), &mut |key, value| {
+                let (sid, seq) = keys::parse_row(key);
+                counted = (sid, if counted.0 == sid { counted.1 + 1 } else { 1 });
+                if counted.1 == MAX_RECENT_IDS {
+                    deep = Some((sid, seq));
+                    return ControlFlow::Break(());
+                }
+                if let Ok(entry) = format::decode_entry(value) {
+                    let id = match entry.body {
+                        Body::Inline(message) => message.id,
+                        Body::Shared(id, _) => id,
+                    };
+                    found.push(QueuedId { sid, id, shared: entry.shared.map(u32::from) });
+                }
+                ControlFlow::Continue(())
+            })?;
+            if let Some((sid, seq)) = deep {
+                next = Some(keys::row_key(sid, seq.max(self.last_seq(sid)?.saturating_sub(MAX_RECENT_IDS))));
             }
-            ControlFlow::Continue(())
-        })?;
+        }
         Ok(found)
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::listener::Connected;
 use crate::transport::Transport;
 use crate::worker::connect::refuse::refuse;
-use crate::worker::connect::{earlier_wills, tenant_limits};
+use crate::worker::connect::tenant_limits;
 use crate::worker::handle::ShardHandle;
 use crate::worker::mailbox::new_connections::{AuthenticatedClient, ClientHandover};
 use crate::worker::parts::client_log::{ClientInfo, REVOKED, SESSION_OF_OTHER_USER};
@@ -207,7 +207,6 @@ async fn claim_own_session(
     identity: &Identity,
 ) -> Result<Claimed, &'static str> {
     loop {
-        earlier_wills::protect(shard, transport, negotiated).await?;
         let claimed = claim_with_retry(shard, transport, negotiated, identity).await?;
         let ClaimOutcome { granted, new_sid, ownership, will_epoch } = &claimed.0;
         let client_id = &negotiated.client_id;
@@ -359,7 +358,7 @@ async fn prepare_session(
     if store.is_some() && negotiated.session_expiry > 0 && shard.borrow().is_store_far_behind() {
         return Err(StoreError::Full);
     }
-    let must_follow = close::end_member_before_claim(&mut shard.borrow_mut(), negotiated, grant.epoch);
+    let must_follow = close::end_before_claim(&mut shard.borrow_mut(), negotiated, grant.epoch);
     // A shared store does this before each claim.
     if must_follow && negotiated.session_expiry > 0 {
         resume::with_timeout(shard, resume::await_submitted(shard)).await?;

@@ -4,7 +4,6 @@ pub(crate) mod admission;
 pub(crate) mod attach;
 pub(crate) mod authenticate;
 mod common_name;
-mod earlier_wills;
 mod forwarded;
 pub(crate) mod handshake;
 pub(crate) mod history;

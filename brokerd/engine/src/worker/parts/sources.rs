@@ -1,14 +1,13 @@
-//! The *source* of a will, a delayed message or a last event is the copy from which a crash would repeat it. It is a row, the
-//! record of a session, or the copy on a holder.
+//! The *source* of a will, a delayed message or a last event is the copy from which a crash would repeat it. It is a row, or the
+//! copy on a holder.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use brokerd_base::router::OnDelivered;
 use mqtt::MessageId;
+use store::Delayed;
 use tokio::time::Instant;
-
-use crate::worker::sessions::table::SessionHandle;
 
 /// More than the connections of a worker. Only clients that come and go for a long time reach it.
 const MAX_WAITING: usize = 1 << 20;
@@ -24,19 +23,13 @@ pub(crate) enum Source {
     LastEvent(Arc<OnDelivered>),
 }
 
-pub(crate) struct PublishedWill {
-    /// `None` once the will is withdrawn from its holder.
-    pub(crate) client_id: Option<Arc<str>>,
-    /// The row that it had while it waited for a permission.
-    pub(crate) pending_row: Option<MessageId>,
-}
-
 #[derive(Default)]
 pub(crate) struct Sources {
-    /// The sessions whose stored record still has this will.
-    pub(crate) records: BTreeMap<MessageId, SessionHandle>,
-    pub(crate) wills: BTreeMap<MessageId, PublishedWill>,
-    /// The rows of the wills whose epoch another client has too.
+    /// The published wills that some receivers may lack. Each has its client id until it is withdrawn from its holder.
+    pub(crate) wills: BTreeMap<MessageId, Option<Arc<str>>>,
+    /// With a database: the due wills of clean sessions, which a stop during an outage saves in a file.
+    pub(crate) clean_wills: BTreeMap<MessageId, Delayed>,
+    /// The rows that do not have the usual id: another node has written them, or another client has the same epoch.
     pub(crate) renamed_rows: BTreeMap<MessageId, MessageId>,
     /// Those whose messages a failed store has only in its queue, with the time of the refusal.
     waiting: VecDeque<(Instant, Source)>,

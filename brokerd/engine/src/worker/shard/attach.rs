@@ -20,7 +20,7 @@ use crate::worker::sessions::connection::Conn;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::route::is_bridge_status;
-use crate::worker::shard::{Shard, clean_wills, ended_members, handover, sys_events, will_rows};
+use crate::worker::shard::{Shard, clean_wills, ended_members, handover, sys_events};
 
 impl Shard {
     /// Returns the session's slot, or `None` if a later CONNECT with the same client id came first, or the session has just ended.
@@ -59,7 +59,6 @@ impl Shard {
         }
         self.decide_will(&negotiated.client_id, true); // later, it would follow the messages of this connection
         self.mark_pending_wills_outdated(&negotiated.client_id);
-        will_rows::record_return(self, &negotiated.client_id);
         let now = wall_millis();
         let slot = match resumed {
             Some(slot) => {

@@ -13,9 +13,7 @@ use crate::worker::sessions::access::cert_chain;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::offline::{OfflineCount, is_interruption};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{
-    Shard, ended_members, handover, queue_space, refusals, sources, sys_events, will_rows, wills,
-};
+use crate::worker::shard::{Shard, ended_members, handover, queue_space, refusals, sys_events, wills};
 
 /// Minimum bytes per second of an unfinished packet for its client to count as alive. Even the slowest modems exceed
 /// this.
@@ -127,21 +125,10 @@ impl Shard {
         self.publish_disconnected(slot, event, closing);
         sys_events::publish(self, sys_event);
         let is_staying = closing != Closing::Server(ReasonCode::SessionTakenOver);
-        let mut is_saved_later = false;
         match will {
             // The new owner of the session waits for this will.
-            Some(will) if !is_staying => {
-                will_rows::prepare(self, &will);
-                self.send_will(will);
-            }
-            Some(will) if is_over => {
-                will_rows::store_last(self, &will);
-                self.send_own_will(will);
-            }
-            Some(will) => {
-                is_saved_later = sources::keep_in_record(self, slot, &will);
-                self.send_own_will(will);
-            }
+            Some(will) if !is_staying => self.send_will(will),
+            Some(will) => self.send_own_will(will),
             None if will_is_deleted => self.withdraw_will(&client_id, epoch),
             None => self.replicate_will(slot),
         }
@@ -157,9 +144,7 @@ impl Shard {
                     refusals::announce_session(self, slot);
                 }
             }
-            if !is_saved_later {
-                self.save_session(slot);
-            }
+            self.save_session(slot);
             self.arm_timer(slot);
         }
     }
@@ -191,7 +176,6 @@ impl Shard {
             self.takeovers.end_departure(&client_id);
         }
         let is_in_shared_store = entry.sid().is_some() && self.journal.moves.is_store_shared;
-        will_rows::release_record(self, slot);
         self.unstore_session(slot);
         if is_in_shared_store {
             self.journal.moves.last_session_end = self.journal.last_batch() + 1;
@@ -204,7 +188,6 @@ impl Shard {
             handover::send(self, jobs);
         }
         if let Some(will) = will {
-            will_rows::store_last(self, &will);
             self.send_own_will(will);
         }
         let will_releases = self.wills.record_session_end(&client_id, epoch);
@@ -262,11 +245,8 @@ impl Shard {
                 let is_adopted =
                     will.is_stored && self.turn.service.is_replicated() && entry.history.last_connection().is_none();
                 self.counters.add(Counter::WillsSent, is_adopted.into());
-                let is_saved_later = sources::keep_in_record(self, slot, &will);
                 self.send_own_will(will);
-                if !is_saved_later {
-                    self.save_session(slot);
-                }
+                self.save_session(slot);
             }
             Due::Expired => self.end_session(slot, Counter::SessionTerminated),
         }
@@ -312,9 +292,9 @@ pub(crate) fn keep_for_claim(shard: &mut Shard, slot: Slot) {
     }
 }
 
-/// Ends a member's session before its client claims a new one in the store, because that claim would delete its jobs.
+/// Ends a session before its client claims a new one in the store, because that claim would delete its jobs and its will.
 /// Returns whether the claim must follow the current changes.
-pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, epoch: Epoch) -> bool {
+pub(crate) fn end_before_claim(shard: &mut Shard, client: &Negotiated, epoch: Epoch) -> bool {
     if let Some(slot) = shard.sessions.find(&client.client_id) {
         keep_for_claim(shard, slot);
     }
@@ -323,8 +303,10 @@ pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, ep
         let is_own = entry.sid().is_some() && entry.epoch < epoch && !entry.is_moving();
         is_own && (client.clean_start || entry.conn.is_none() && entry.session.is_over(now))
     });
-    let member = replaced.filter(|slot| ended_members::may_have_jobs(shard, *slot));
-    if let Some(slot) = member {
+    let has_will =
+        |slot| client.session_expiry > 0 && shard.sessions.at(slot).is_some_and(|it| it.session.will().is_some());
+    let ending = replaced.filter(|slot| ended_members::may_have_jobs(shard, *slot) || has_will(*slot));
+    if let Some(slot) = ending {
         shard.begin_turn();
         if client.clean_start {
             shard.prepare_existing_session(slot, true);
@@ -332,7 +314,7 @@ pub(crate) fn end_member_before_claim(shard: &mut Shard, client: &Negotiated, ep
             shard.end_session(slot, Counter::SessionTerminated);
         }
     }
-    let must_follow = member.is_some() || shard.reassignments.placeholder_count() > 0;
+    let must_follow = ending.is_some() || shard.reassignments.placeholder_count() > 0;
     if must_follow {
         shard.begin_turn();
         shard.submit();

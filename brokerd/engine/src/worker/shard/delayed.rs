@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use brokerd_access::auth::Identity;
 use brokerd_base::metrics::Counter;
-use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will, will_id};
+use brokerd_base::registry::{Service, delayed_id, is_delayed, is_sent_once, is_will};
 use brokerd_base::time::wall_millis;
 use mqtt::{Message, MessageId, Metadata, Qos, ReasonCode, Time};
 
@@ -221,7 +221,8 @@ impl Shard {
         self.begin_turn();
         self.delayed.backdate_restored(millis, |DelayedMessage { due: at, message, client_id, identity, .. }| {
             let put = |_| records::put_delayed(message, *at, client_id, identity, self.shared.clock());
-            self.journal.ops.extend(self.shared.store.as_ref().map(put));
+            // A will is due anyway, and its row has another id.
+            self.journal.ops.extend(self.shared.store.as_ref().filter(|_| !is_will(message.id)).map(put));
         });
         self.flush();
     }
@@ -244,9 +245,6 @@ impl Shard {
                     message.mark_unrepeatable();
                     self.delayed.add_restored(message.id);
                     self.store_delayed(message, *since, client_id, identity);
-                    if self.store_refusal().is_none() {
-                        sources::delete_stored(self, will_id(client_id, epoch));
-                    }
                 }
             }
             PendingKind::Unread if self.authorizer.pending().is_full() => {

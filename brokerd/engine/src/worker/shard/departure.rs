@@ -15,9 +15,7 @@ use crate::worker::parts::takeover::TransferResult;
 use crate::worker::parts::takeover::claims::{default_claim, ownership_of};
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::{SessionHandle, Slot};
-use crate::worker::shard::{
-    Shard, ended_members, exclusive, handover, open_publications, sources, superseded, will_rows,
-};
+use crate::worker::shard::{Shard, ended_members, exclusive, handover, open_publications, superseded};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// With a shared store: how long a departed session stays if its new owner does not confirm it.
@@ -47,7 +45,6 @@ impl Shard {
         }
         self.release_session(client_id, loss, &done);
         self.mark_pending_wills_outdated(client_id);
-        will_rows::clear_retain(self, client_id);
         self.wills.add_waiter(client_id, &done);
     }
 
@@ -114,7 +111,6 @@ impl Shard {
             self.remove_reassigned(slot);
         }
         self.catch_up(slot);
-        sources::save_before_departure(self, slot);
         self.submit();
         let Some(entry) = self.sessions.at_mut(slot).filter(|entry| !entry.is_departing) else { return };
         entry.is_departing = true;

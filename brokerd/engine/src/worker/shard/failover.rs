@@ -13,7 +13,6 @@ use crate::worker::parts::clean_will_rows::CleanWillRows;
 use crate::worker::parts::outbox::Receivers;
 use crate::worker::parts::outbox::outbox_receipts::OutboxReceipts;
 use crate::worker::parts::takeover::recovered::RecoveredState;
-use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::exclusive::{self, SessionSource};
@@ -197,7 +196,6 @@ impl Shard {
         self.recovered = RecoveredState::default();
         self.evict_pending();
         self.delayed.clear();
-        self.will_rows = WillRows::default();
         self.clean_will_rows = CleanWillRows::default();
     }
 

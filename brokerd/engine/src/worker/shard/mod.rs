@@ -67,7 +67,6 @@ pub(crate) mod tenant_data;
 #[cfg(test)]
 mod tests;
 mod unreachable_peers;
-pub(crate) mod will_rows;
 pub(crate) mod wills;
 
 use std::sync::Arc;
@@ -119,7 +118,6 @@ use crate::worker::parts::takeover::arrivals::Arrivals;
 use crate::worker::parts::takeover::recovered::RecoveredState;
 use crate::worker::parts::tracer::Tracer;
 use crate::worker::parts::unsaved_drops::UnsavedDrops;
-use crate::worker::parts::will_rows::WillRows;
 use crate::worker::sessions::buffers::BufferPool;
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::offline::OfflineCount;
@@ -186,7 +184,6 @@ pub(crate) struct Shard {
     tracer: Tracer,
     wills: SentWills,
     sources: Sources,
-    will_rows: WillRows,
     clean_will_rows: CleanWillRows,
 }
 
@@ -241,7 +238,6 @@ impl Shard {
             tracer: Tracer::new(&shared.traces),
             wills: SentWills::default(),
             sources: Sources::default(),
-            will_rows: WillRows::default(),
             clean_will_rows: CleanWillRows::default(),
             counters,
             shared,

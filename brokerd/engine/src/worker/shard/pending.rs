@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use brokerd_access::auth::{DecisionCache, Identity};
 use brokerd_base::metrics::{Counter, Counters};
-use brokerd_base::registry::will_id;
 use mqtt::codec::Framed;
 use mqtt::packet::{Packet, Publish};
 use mqtt::session::{Closing, Event, Outputs};
@@ -91,13 +90,6 @@ impl Shard {
             PendingKind::Delayed { .. } => self.delayed.release(message.heap_size()),
             PendingKind::Will { epoch, is_stored, .. } if is_allowed => {
                 self.publish_will(DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored });
-                if self.delayed.is_restored(id)
-                    && !self.turn.service.is_replicated()
-                    && let Some(will) = self.sources.wills.get_mut(&will_id(client_id, epoch))
-                {
-                    will.pending_row = Some(id);
-                    return self.end_wait_for_will(id);
-                }
             }
             PendingKind::Will { epoch, .. } => self.withdraw_will(client_id, epoch),
             PendingKind::Unread if is_allowed => {

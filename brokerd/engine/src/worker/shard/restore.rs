@@ -16,7 +16,7 @@ use store::{Op, SessionHead, Sid, UnixMillis};
 use crate::worker::journal::records;
 use crate::worker::parts::groups::handovers::Handover;
 use crate::worker::parts::sent_wills::RestoredWill;
-use crate::worker::sessions::entry::MoveState;
+use crate::worker::sessions::entry::{Entry, MoveState};
 use crate::worker::sessions::history::SessionHistory;
 use crate::worker::sessions::message_history::{self, HistoryState};
 use crate::worker::sessions::replays::RetainedReplays;
@@ -207,24 +207,26 @@ impl Shard {
         if existing.is_some_and(|entry| entry.will_epoch > epoch) {
             Arc::make_mut(&mut kept.message).retain = false; // it must not replace a message of the later connection
         }
-        // The row has taken the place of another source, unless a crash has interrupted that.
-        let is_in_record = existing.is_some_and(|entry| entry.will_epoch == epoch && entry.session.will().is_some());
-        if kept.id == id && !is_in_record {
-            self.will_rows.add_restored(id);
-            // A retained will must precede the return of its client, so it cannot wait for space.
-            if existing.is_some() || !kept.message.retain {
-                return self.queue_restored(kept, self.shared.clock());
-            }
+        // Version 0.5.0 wrote the row before it replaced the record.
+        if existing.is_some_and(|entry| entry.will_epoch == epoch && entry.session.will().is_some()) {
+            return self.push_op(Op::DropDelayed(kept.id));
         }
-        if let Some(entry) = existing {
-            // The client has had a later connection, but that has ended with the previous process too.
-            if kept.id == own && entry.conn.is_none() && entry.history.last_connection().is_none() {
-                self.will_rows.add_restored(id); // a correction of the clock stores it under this id
-                return self.queue_restored(store::Delayed { id, ..kept }, self.shared.clock());
+        // The session outlives its will. Or the client has had a later connection, which has ended with that process too.
+        let is_of_this_store = kept.id == own || self.journal.moves.is_store_shared;
+        let has_ended =
+            |entry: &Entry| is_of_this_store && entry.conn.is_none() && entry.history.last_connection().is_none();
+        // Only 0.5.0 names a row after its client. A retained will cannot wait for space, or the client might return first.
+        let was_due = kept.id == id && (existing.is_some() || !kept.message.retain);
+        if was_due || existing.is_some_and(has_ended) {
+            if kept.id != own {
+                self.sources.renamed_rows.insert(id, kept.id);
             }
+            return self.queue_restored(store::Delayed { id, ..kept }, self.shared.clock());
+        }
+        if existing.is_some() {
             return self.push_op(Op::DropDelayed(kept.id)); // its client has reconnected
         }
-        let is_foreign = kept.id != own && kept.id != id;
+        let is_foreign = kept.id != own;
         let is_imported = is_foreign && self.turn.service.is_replicated();
         if is_imported {
             self.delayed.forget_restored(kept.id);

@@ -8,80 +8,69 @@ use brokerd_base::metrics::Counter;
 use brokerd_base::registry::{Epoch, Service, is_will, stored_will_id, will_id};
 use brokerd_base::router::Outcome;
 use mqtt::MessageId;
-use store::Op;
+use store::{Delayed, Op};
 use tokio::time::{Instant, sleep};
 
+use crate::worker::journal::records;
 use crate::worker::mailbox::Mail;
 use crate::worker::parts::sent_wills::DueWill;
 use crate::worker::parts::sources::Source;
-use crate::worker::sessions::table::Slot;
-use crate::worker::shard::{Shard, outbox, repeats, submit, will_rows};
+use crate::worker::shard::Shard;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_DELETIONS_PER_TURN: usize = 1_024;
-/// The commit of the record takes a block of the disk anyway. Unlike a record, the outbox causes no duplicates.
-const SMALL_ROW_BYTES: usize = 4_096;
 
 /// Whether a peer holds the will of such a session.
 pub(super) fn has_holder(shard: &Shard, is_stored: bool) -> bool {
     !(shard.shared.cluster.is_alone() || is_stored && shard.wills_move_with_sessions())
 }
 
-/// Leaves a due will in the record of its session. If this returns true, the record is saved later. With replicas, the
-/// outbox takes the will instead, unless the disk has no space for that.
-pub(super) fn keep_in_record(shard: &mut Shard, slot: Slot, will: &DueWill) -> bool {
-    let id = will_id(&will.client_id, will.epoch);
-    // The outbox would give it a new id, which the queues would not recognize.
-    let is_repeat =
-        || repeats::queued_ids(shard).is_some_and(|it| it.is_in_any_session(id) || !it.groups_with(id).is_empty());
-    let bytes = will.message.heap_size();
-    let Some(entry) = shard.sessions.at(slot) else { return false };
-    // The previous owner of the session may have lacked the space, and sent the will with this id.
-    let is_adopted = entry.history.last_connection().is_none();
-    let lacks_space = || !shard.is_stopping && !outbox::has_space_for_rows(shard, bytes);
-    let skips_outbox = || bytes > SMALL_ROW_BYTES && (is_adopted || lacks_space()) || is_repeat();
-    if !will.is_stored || shard.turn.service.is_replicated() && !skips_outbox() {
-        return false;
-    }
-    shard.sources.records.insert(id, entry.handle(slot));
-    true
-}
-
-/// No other node sends the will of a replicated session. So it becomes a row of the outbox, unless its record keeps it.
-pub(super) fn goes_to_outbox(shard: &Shard, id: MessageId, is_stored: bool) -> bool {
-    is_stored && shard.turn.service.is_replicated() && !shard.sources.records.contains_key(&id)
-}
-
-/// The next owner of a session must not find a published will in its record.
-pub(super) fn save_before_departure(shard: &mut Shard, slot: Slot) {
-    will_rows::release_record(shard, slot);
-    if let Some(entry) = shard.sessions.at(slot).filter(|_| !shard.sources.records.is_empty()) {
-        save_record(shard, will_id(entry.session.client_id(), entry.will_epoch));
+fn to_row(shard: &Shard, will: &DueWill, id: MessageId) -> Delayed {
+    let clock = shard.shared.clock();
+    let mut message = will.message.clone();
+    message.mark_unrepeatable();
+    Delayed {
+        id,
+        due: clock.wall,
+        message: Arc::new(message),
+        expires_at: records::expiry(&will.message, clock),
+        client_id: (&*will.client_id).into(),
+        principal: records::principal(&will.identity),
+        ip: records::ip(&will.identity),
     }
 }
 
-fn save_record(shard: &mut Shard, id: MessageId) {
-    if let Some(session) = shard.sources.records.remove(&id)
-        && shard.shared.forward.service() != Service::Refusing // the next owner of the store publishes the will
-        && shard.sessions.get(session).is_some_and(|entry| entry.conn.is_none() && !entry.is_departing)
-    {
-        shard.save_session(session.slot);
+/// The row that takes over from the record of a session, in the commit that publishes its will. That commit also retains
+/// the will. So a repeat does not, and never replaces a later message of the client.
+pub(super) fn row_of_due_will(shard: &Shard, will: &DueWill) -> Delayed {
+    let mut row = to_row(shard, will, row_of(shard, will_id(&will.client_id, will.epoch)));
+    Arc::make_mut(&mut row.message).retain = false;
+    row
+}
+
+pub(super) fn keep_copy_for_database(shard: &mut Shard, will: &DueWill) {
+    if shard.journal.moves.is_store_shared && !will.is_stored {
+        let row = to_row(shard, will, will_id(&will.client_id, will.epoch));
+        shard.sources.clean_wills.insert(row.id, row);
     }
+}
+
+/// With a database: the wills of clean sessions that a stopping worker does not know to be safe.
+pub(crate) fn take_unconfirmed(shard: &mut Shard) -> Vec<Delayed> {
+    std::mem::take(&mut shard.sources.clean_wills).into_values().collect()
 }
 
 /// Removes a will or a delayed message from the store.
 pub(super) fn delete_stored(shard: &mut Shard, id: MessageId) {
-    save_record(shard, id);
     let row = row_of(shard, id);
     shard.sources.renamed_rows.remove(&id);
     shard.delayed.forget_restored(row);
     shard.delayed.forget_restored(id);
-    let own_row = shard.will_rows.remove(id);
+    shard.sources.clean_wills.remove(&id);
     // A commit would fail, and close the connections of clean sessions that wait for it.
     let is_refused = is_will(id) && shard.turn.service == Service::Refusing && !shard.is_stopping;
     shard.clean_will_rows.record_end(id, !is_refused);
     if shard.shared.store.is_some() && !is_refused {
-        shard.journal.ops.extend(own_row);
         shard.push_op(Op::DropDelayed(row));
     }
 }
@@ -136,15 +125,13 @@ fn delete(shard: &mut Shard, source: Source) {
 }
 
 fn withdraw(shard: &mut Shard, id: MessageId) {
-    if let Some(client_id) = shard.sources.wills.get_mut(&id).and_then(|will| will.client_id.take()) {
+    if let Some(client_id) = shard.sources.wills.get_mut(&id).and_then(Option::take) {
         shard.shared.cluster.withdraw(&client_id, Epoch(id.sequence));
     }
 }
 
 fn delete_stored_will(shard: &mut Shard, id: MessageId) {
-    if let Some(row) = shard.sources.wills.remove(&id).and_then(|will| will.pending_row) {
-        delete_stored(shard, row);
-    }
+    shard.sources.wills.remove(&id);
     delete_stored(shard, id);
 }
 
@@ -185,9 +172,7 @@ pub(super) fn stop_waiting(shard: &mut Shard) {
     let wills: Vec<MessageId> = shard.sources.wills.keys().copied().collect();
     let must_keep = outlast_workers(shard);
     for id in wills {
-        if shard.turn.service.is_replicated() && !must_keep {
-            shard.sources.records.remove(&id); // the record keeps the will, as a holder does
-        } else {
+        if must_keep || !shard.turn.service.is_replicated() {
             withdraw(shard, id);
         }
         shard.end_wait_for_will(id);
@@ -199,14 +184,6 @@ pub(super) fn stop_waiting(shard: &mut Shard) {
 
 /// The changes that delete the published wills of a worker that ends.
 pub(crate) fn take_last_deletions(shard: &mut Shard) -> Vec<Op> {
-    let mut ops = Vec::new();
-    for (id, will) in std::mem::take(&mut shard.sources.wills) {
-        match shard.sources.records.remove(&id) {
-            Some(session) => ops.extend(submit::save_op(shard, session)),
-            None => ops.push(Op::DropDelayed(row_of(shard, id))),
-        }
-        ops.extend(shard.will_rows.remove(id));
-        ops.extend(will.pending_row.map(Op::DropDelayed));
-    }
-    ops
+    let wills = std::mem::take(&mut shard.sources.wills);
+    wills.into_keys().map(|id| Op::DropDelayed(row_of(shard, id))).collect()
 }

@@ -22,11 +22,10 @@ use crate::worker::parts::authorizer::pending::{PendingKind, PendingPublish};
 use crate::worker::parts::presence;
 use crate::worker::parts::presence::{InterruptedClients, RECONNECT_GRACE_SECS};
 use crate::worker::parts::sent_wills::{DueWill, RestoredWill, with_client};
-use crate::worker::parts::sources::PublishedWill;
 use crate::worker::sessions::entry::Entry;
 use crate::worker::sessions::table::Slot;
 use crate::worker::shard::pipeline::{self, Origin};
-use crate::worker::shard::{Shard, repeats, sources, will_rows};
+use crate::worker::shard::{Shard, repeats, sources};
 use crate::worker::turn::ConfirmWaiter;
 
 /// Events in one turn, so that other clients do not wait long.
@@ -97,7 +96,6 @@ impl Shard {
         {
             will.message.retain = false;
         }
-        will_rows::prepare(self, &will);
         let may_be_back = || match self.turn.service.is_replicated() {
             true => restored.is_some(),
             false => self.shared.forward.may_have_been_away(),
@@ -124,6 +122,7 @@ impl Shard {
 
     /// Publishes a client's will, unless another node has done so or the client has lost the permission.
     pub(super) fn send_will(&mut self, mut will: DueWill) {
+        sources::keep_copy_for_database(self, &will);
         will.identity = self.authorizer.policy().detach_login(&will.identity, &mut will.message);
         if !self.authorizer.must_await_permission(&will.client_id, &will.identity, &will.message, false) {
             return self.publish_will(will);
@@ -133,27 +132,28 @@ impl Shard {
         self.await_permission(&client_id, PendingPublish { kind, message, identity, since: self.turn.now });
     }
 
-    pub(super) fn publish_will(&mut self, DueWill { client_id, identity, epoch, mut message, is_stored }: DueWill) {
+    pub(super) fn publish_will(&mut self, mut will: DueWill) {
         self.begin_turn(); // a connection can end without a packet, and peers may have joined since the last one
+        let (client_id, epoch, is_stored) = (will.client_id.clone(), will.epoch, will.is_stored);
         let (is_replicated, id) = (self.turn.service.is_replicated(), will_id(&client_id, epoch));
-        message.id = if sources::goes_to_outbox(self, id, is_stored) {
-            with_client(delayed_id(&self.shared.node, epoch.0), &client_id)
-        } else {
-            id
-        };
+        // No other node sends the will of a replicated session, so the outbox takes it like a delayed message.
+        let is_for_outbox = is_stored && is_replicated;
+        will.message.id =
+            if is_for_outbox { with_client(delayed_id(&self.shared.node, epoch.0), &client_id) } else { id };
         // A previous owner of the store may have sent the will only to some nodes.
-        if self.is_published_elsewhere(message.id) && !(is_stored && is_replicated) {
+        if self.is_published_elsewhere(will.message.id) && !is_for_outbox {
             if is_stored {
-                repeats::complete_will(self, &client_id, &identity, &message);
+                repeats::complete_will(self, &client_id, &will.identity, &will.message);
             }
         } else {
-            if route_will(self, id, DueWill { client_id: client_id.clone(), identity, epoch, message, is_stored }) {
-                self.wills.record_sent(id, &client_id);
-                self.sources.wills.insert(id, PublishedWill { client_id: Some(client_id), pending_row: None });
-                return;
-            }
-            if self.is_stopping && sources::outlast_workers(self) {
-                self.sources.wills.insert(id, PublishedWill { client_id: None, pending_row: None });
+            let row = (is_stored && !is_replicated).then(|| sources::row_of_due_will(self, &will));
+            let is_awaited = route_will(self, id, will);
+            if is_awaited || self.is_stopping && sources::outlast_workers(self) {
+                row.into_iter().for_each(|row| self.push_op(store::Op::PutDelayed(Box::new(row))));
+                self.sources.wills.insert(id, is_awaited.then(|| client_id.clone()));
+                if is_awaited {
+                    return self.wills.record_sent(id, &client_id);
+                }
                 self.end_wait_for_will(id);
                 return self.shared.cluster.withdraw(&client_id, epoch);
             }
@@ -351,10 +351,9 @@ fn take_unreported(shard: &mut Shard, slot: Slot) -> Option<(Arc<str>, Epoch)> {
     let entry = shard.sessions.at(slot)?;
     shard.presence.unreported.take(&entry.sid()?)?;
     let (client_id, epoch) = (entry.session.client_id().clone(), entry.epoch);
-    let is_will_due = shard.sources.records.contains_key(&will_id(&client_id, entry.will_epoch));
     let lacks_space =
         entry.session.will().is_some() && shard.shared.store.as_ref().is_some_and(|it| it.is_out_of_room());
-    if !is_will_due && !lacks_space && !entry.is_departing {
+    if !lacks_space && !entry.is_departing {
         shard.save_session(slot);
     }
     Some((client_id, epoch))
@@ -375,14 +374,10 @@ fn route_will(shard: &mut Shard, id: MessageId, will: DueWill) -> bool {
     let has_store = shard.shared.store.is_some();
     let is_awaited = !shard.is_stopping && (has_store || !shard.shared.cluster.is_alone());
     let qos = message.qos;
-    let has_other_id = message.id != id;
     // Such a will is not routed, but stored. A store with space takes it in the commit that deletes its stored source.
     let needs_row = has_store && mqtt::topic::is_delayed(message.topic());
     let wait = |shard: &mut Shard, count| is_awaited.then(|| shard.turn.add_waiter(ConfirmWaiter::Will { id }, count));
     let routed = shard.publish_will_or_delayed(&client_id, &identity, message, wait);
-    if routed.is_in_outbox && has_other_id && shard.store_refusal().is_some() {
-        shard.journal.ops.extend(store::drop_replaced_will(id));
-    }
 
     let is_only_in_store = !shard.turn.service.is_replicated() && !sources::has_holder(shard, is_stored);
     if is_only_in_store && shard.is_stored_with_this_turn(qos, &routed) {

@@ -32,7 +32,7 @@ use crate::worker::settings::rewrite::{AutoSubscription, Rewrite};
 use crate::worker::settings::settings;
 use crate::worker::shard::restore::Restored;
 use crate::worker::shard::shared_store::abandon_relays;
-use crate::worker::shard::{Shard, clean_wills, sources, will_rows};
+use crate::worker::shard::{Shard, clean_wills, sources};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{
@@ -305,7 +305,7 @@ async fn mail_loop(shard: ShardHandle, shared: &Shared, mailbox: &Mailbox) {
         if let Some(done) = farewell {
             let is_second = shard.borrow().is_stopping();
             shard.borrow_mut().shut_down();
-            shared.unconfirmed_wills.add(will_rows::take_unconfirmed(&mut shard.borrow_mut()));
+            shared.unconfirmed_wills.add(sources::take_unconfirmed(&mut shard.borrow_mut()));
             submit_remaining(&shard, shared).await; // from here on, no task waits for another worker
             if is_second {
                 unstored_jobs::save(&shard, shared).await;
