@@ -231,6 +231,8 @@ impl Shard {
         self.submit_ready();
         if self.journal.is_congested && !self.journal.awaits_capacity {
             self.journal.is_congested = false;
+            // A delivery may have marked its client for a pause after its next packet. Nothing would end that pause.
+            self.backpressure.set_slot_to_pause(None);
             self.resume_paused();
         }
     }

@@ -209,6 +209,21 @@ fn full_store_pauses_subscribing_client() {
 }
 
 #[test]
+fn client_is_read_after_the_store_has_caught_up() {
+    let (node, ..) = slow_store(1000);
+    let id = node.client_id_on_worker(0, "client");
+    let mut client = node.client(persistent(id));
+    node.call(0, move |shard| {
+        (shard.journal.is_refused, shard.journal.is_congested) = (true, true);
+        shard.begin_turn();
+        shard.save_session(shard.sessions.find(id).unwrap());
+        shard.handle_store_capacity();
+    });
+    client.subscribe("first", 1);
+    client.subscribe("second", 1);
+}
+
+#[test]
 fn held_responses_pause_the_client() {
     const PINGS: usize = 100_000;
     let may = Arc::new(Semaphore::new(1));
