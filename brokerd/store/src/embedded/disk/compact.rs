@@ -22,11 +22,11 @@ const ROW_OVERHEAD: u64 = 32;
 /// Seconds until the next check for free space, which may read much of the table. The check runs earlier if a quarter
 /// more entries were removed, or if removals have stopped.
 const RECHECK_SECS: usize = 600;
-/// A compaction waits for an interval with fewer removals than this, but at most 10 s for each 64 MiB of the table.
+/// A compaction waits for an interval with fewer removals than this. Both count for each [`BYTES_PER_INTERVAL`] of the table.
 const CALM_REMOVALS: usize = 1000;
 const CALM_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_CALM_CHECKS: u64 = 40;
-const BYTES_PER_WAIT: u64 = 64 << 20;
+const MAX_CALM_CHECKS: usize = 40;
+const BYTES_PER_INTERVAL: u64 = 64 << 20;
 /// The time limit for a running compaction after the engine has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,14 +69,14 @@ impl Compactor {
 
     /// While queues are being emptied, a compaction would slow their clients, and copy entries that are about to go.
     fn wait_for_calm(&self, table: &Keyspace) {
-        let mut before = 0;
-        for _ in 0..MAX_CALM_CHECKS * (1 + table.disk_space() / BYTES_PER_WAIT) {
+        let (mut before, intervals) = (0, 1 + (table.disk_space() / BYTES_PER_INTERVAL) as u32);
+        for _ in 0..MAX_CALM_CHECKS {
             let removed = self.removed.load(Relaxed);
-            if removed < before + CALM_REMOVALS || self.is_closing.load(Relaxed) {
+            if removed < before + CALM_REMOVALS * intervals as usize || self.is_closing.load(Relaxed) {
                 return;
             }
             before = removed;
-            std::thread::park_timeout(CALM_INTERVAL);
+            std::thread::park_timeout(CALM_INTERVAL * intervals);
         }
     }
 
