@@ -106,10 +106,19 @@ impl Instance {
     pub(super) fn release_journals(&self) {
         let count = self.database.journal_count();
         if count > self.journals.swap(count, Relaxed) {
-            for table in &self.tables {
-                if let Err(error) = table.rotate_memtable() {
-                    tracing::error!(%error, "cannot write a table to disk");
-                }
+            self.rotate_memtables(|_| true);
+        }
+    }
+
+    /// An opening reads the journals into the memtables, which would stay in memory until their next write.
+    pub(super) fn flush_recovered(&self, settings: &DiskSettings) {
+        self.rotate_memtables(|table| table.tree.active_memtable().size() > settings.memtable);
+    }
+
+    fn rotate_memtables(&self, is_due: impl Fn(&Keyspace) -> bool) {
+        for table in self.tables.iter().filter(|table| is_due(table)) {
+            if let Err(error) = table.rotate_memtable() {
+                tracing::error!(%error, "cannot write a table to disk");
             }
         }
     }

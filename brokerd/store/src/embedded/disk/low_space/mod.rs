@@ -115,6 +115,7 @@ impl Compactor {
         let mode = instance.mode;
         if mode == Mode::Normal {
             instance.release_journals();
+            instance.flush_recovered(&self.shared.settings);
         }
         drop(instance);
         self.shared.space.refresh(); // another program may have filled the disk of an idle node
