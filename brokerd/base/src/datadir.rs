@@ -35,7 +35,8 @@ const MAX_SEED_LEN: usize = 260;
 const MAX_FILE_SIZE: u64 = (MAX_SEEDS * (MAX_SEED_LEN + 1)) as u64;
 
 const SECOND: u64 = 1000;
-const MINUTE: u64 = 60 * SECOND;
+/// How often the calendar is saved, in milliseconds.
+pub const CALENDAR_INTERVAL: u64 = 60 * SECOND;
 
 const DATA_DIR_HINT: &str = "as in --set node.data_dir=DIRECTORY";
 
@@ -171,7 +172,7 @@ impl DataDir {
         let mut state = self.state.lock();
         let is_known = state.calendar.is_some_and(|(before, then)| {
             let (gone_on, wall_gone_on) = (calendar.abs_diff(before), wall.abs_diff(then));
-            gone_on < MINUTE && gone_on.abs_diff(wall_gone_on) < SECOND
+            gone_on < CALENDAR_INTERVAL && gone_on.abs_diff(wall_gone_on) < SECOND
         });
         if !is_known {
             self.write(&self.names.calendar, &format!("{calendar} {wall}\n"))?;

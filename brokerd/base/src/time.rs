@@ -48,7 +48,7 @@ pub(crate) fn millis(time: Duration) -> u64 {
 pub struct NodeClock {
     started: Instant,
     calendar: Calendar,
-    /// The calendar when the previous process last saved it.
+    /// The previous process had ended by this time of the calendar.
     pub last_run: Option<UnixMillis>,
 }
 

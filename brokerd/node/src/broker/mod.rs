@@ -393,7 +393,7 @@ impl NodeParts {
             if is_own {
                 self.time = self.time.go_on(before);
             }
-            self.time.last_run = before.map(|(calendar, _)| calendar);
+            self.time.last_run = before.map(|(calendar, _)| upkeep::latest_end(calendar).min(self.time.read().wall));
             self.gap = ClockGap::find(before, !is_own).map(Arc::new);
             // Save the calendar before the first use, because the process may be killed at any moment.
             self.data.save_calendar(self.time.read().wall, self.wall_time())?;

@@ -15,6 +15,11 @@ use super::NodeParts;
 
 const PERIOD: Duration = Duration::from_secs(5);
 
+/// When a process has ended at the latest, if it has last saved this time of its calendar.
+pub(super) const fn latest_end(calendar: u64) -> u64 {
+    calendar.saturating_add(datadir::CALENDAR_INTERVAL + PERIOD.as_millis() as u64)
+}
+
 pub(super) struct PeriodicMaintenance {
     data: Arc<DataDir>,
     clock: Arc<Clock>,
