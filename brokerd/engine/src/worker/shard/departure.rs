@@ -37,7 +37,8 @@ impl Shard {
         self.begin_turn();
         self.takeovers.take_unfinished(client_id); // another node finds the session now
         let is_late = self.is_stale_takeover(loss);
-        self.decide_will(client_id, !is_late);
+        // With replicas, only a will from a loaded store is undecided. Its client may have sent new messages already.
+        self.decide_will(client_id, !is_late && !self.turn.service.is_replicated());
         // With replicas, a client gets its stored session only from this node. So it has sent no newer messages yet.
         let may_stay = self.turn.service.is_replicated() && !loss.is_clean;
         if is_late && let Some(slot) = self.sessions.find_if(client_id, |entry| !(may_stay && entry.sid().is_some())) {
