@@ -136,6 +136,20 @@ async fn status_shows_the_age_of_a_large_queue() {
 }
 
 #[tokio::test]
+async fn dead_consumers_leave_room_for_a_small_queue() {
+    let node = Node::start(with_small_quota("memory")).await;
+    let mut publisher = publisher(&node).await;
+    for dead in ["a", "b", "c", "d"] {
+        go_offline(&node, dead, dead).await;
+        publish_until_refused(&mut publisher, dead).await;
+    }
+    go_offline(&node, "device", "commands").await;
+    for _ in 0..100 {
+        assert_eq!(publisher.try_publish("commands", b"open").await, 0);
+    }
+}
+
+#[tokio::test]
 async fn abandoned_queue_keeps_its_newest_messages_for_a_week() {
     let mut node = Node::start(with_small_quota("disk").set("persistence.abandoned_after", "0s")).await;
     go_offline(&node, "archive", "pictures").await;

@@ -179,8 +179,9 @@ fn full_queue_alarm(client: String) -> AlarmCause {
     }
     let what = Description::new(
         format!("the queue of client `{client}` is full, and publishers are refused"),
-        "Get the client to take its messages, or give the queue more space: a larger disk, or queue_bytes if it has a \
-         [[queue]]. If the client is gone for good, `brokerctl sessions delete` deletes its session with these messages.",
+        "Get the client to take its messages, or give the queue more space: a larger disk or persistence.queue_quota, \
+         or queue_bytes if it has a [[queue]]. If the client is gone for good, `brokerctl sessions delete` deletes its session \
+         with these messages.",
     );
     let next = command_with_name("brokerctl clients show", &client, "brokerctl clients list");
     AlarmCause::critical("queue_full", &client, what, next)

@@ -104,9 +104,11 @@ impl NodeQueueSpace {
     }
 
     /// The size at which a queue of `bytes` is full: its share of what the others leave. `growth` is not in the account yet.
+    /// Large queues leave an eighth of the quota to small ones, because several of them could fill it one after another.
     pub(crate) fn share(&self, bytes: usize, growth: i64) -> usize {
-        let free = self.quota.load(Relaxed).saturating_sub(self.used().saturating_add_signed(growth));
-        share_of(free + bytes as u64) as usize
+        let quota = self.quota.load(Relaxed);
+        let room = quota.saturating_sub(self.used().saturating_add_signed(growth)) + bytes as u64;
+        share_of(room).min(room.saturating_sub(quota / 8).max(quota / 64)) as usize
     }
 
     pub(crate) fn spare_memory(&self) -> usize {
@@ -281,7 +283,9 @@ mod tests {
         let (node, mut worker) = (NodeQueueSpace::default(), QueueSpace::default());
         worker.add(&node, 750);
         node.set(Measurement { quota: 1000, stored: None, spare_memory: 0, has_former_peer: false });
-        assert_eq!((node.share(750, 0), node.share(0, 0)), (750, 188));
+        assert_eq!((node.share(750, 0), node.share(0, 0)), (750, 125));
+        worker.add(&node, 125);
+        assert_eq!((node.share(750, 0), node.share(0, 0)), (657, 15), "the last eighth is for small queues");
         worker.count(50, None);
         worker.end_round(&node, 0, Time(1));
         assert_eq!(node.usage().used, 50, "a round corrects the account");
