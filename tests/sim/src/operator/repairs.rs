@@ -55,7 +55,7 @@ impl Operator {
                 self.cut_power();
                 self.has_cut_power = true;
             }
-            Repair::ConnectWhileDown => self.connect_while_down(nodes[0])?,
+            Repair::ConnectWhileDown => self.connect_while_down(nodes)?,
             Repair::RestoreBackup => self.restore_backup(nodes)?,
             Repair::ReplaceDisk => {
                 self.stop(nodes)?;
@@ -76,9 +76,13 @@ impl Operator {
         Some(())
     }
 
-    fn connect_while_down(&mut self, node: usize) -> Option<()> {
-        self.world.crash(node, Crash::Process);
+    fn connect_while_down(&mut self, nodes: &[usize]) -> Option<()> {
+        self.world.crash(nodes[0], Crash::Process);
         self.wait(LATE_BOOT);
+        // Without `cluster.pair_timeout`, one node of a pair has no majority, and refuses until the other returns.
+        if nodes.len() == 2 && self.story.storage == Storage::Replicas {
+            return Some(());
+        }
         DEVICES.into_iter().try_for_each(|device| self.visit(device, self.story.storage != Storage::Disk))
     }
 
