@@ -87,7 +87,14 @@ impl Instance {
 
     /// Whether flushes or compactions are so far behind that commits have to give way.
     pub(super) fn is_behind(&self) -> bool {
-        self.most_runs() >= 30 || self.tables.iter().any(|table| table.sealed_memtable_count() >= 4)
+        self.tables.iter().any(is_table_behind)
+    }
+
+    /// Like [`Self::is_behind`], for the tables of some changes.
+    pub(super) fn is_behind_in(&self, tables: impl Iterator<Item = Table>) -> bool {
+        let mut is_seen = [false; TABLES.len()];
+        let mut distinct = tables.filter(|table| !std::mem::replace(&mut is_seen[*table as usize], true));
+        distinct.any(|table| is_table_behind(self.table(table)))
     }
 
     /// Flushes all tables on this thread. The journal must be synced. No reader uses a snapshot, so only the latest
@@ -128,6 +135,10 @@ impl Instance {
         self.compaction.begin_closing();
         self.abort.0.store(true, Relaxed);
     }
+}
+
+fn is_table_behind(table: &Keyspace) -> bool {
+    table.tree.l0_run_count() >= 30 || table.sealed_memtable_count() >= 4
 }
 
 /// An error of a filter is the only way to stop a compaction. The next opening deletes its output.

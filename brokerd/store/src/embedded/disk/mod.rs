@@ -142,17 +142,17 @@ impl Disk {
     }
 
     /// Slows down commits that add runs faster than they are merged.
-    fn wait_for_compaction(&self) {
+    fn wait_for_compaction(&self, changes: &RowChanges) {
         let deadline = Instant::now() + MAX_STALL;
-        while self.shared.instance().is_ok_and(|it| must_slow_down(&it)) && Instant::now() < deadline {
+        while self.shared.instance().is_ok_and(|it| must_slow_down(&it, changes)) && Instant::now() < deadline {
             std::thread::park_timeout(Duration::from_millis(10));
         }
     }
 }
 
-fn must_slow_down(instance: &Instance) -> bool {
+fn must_slow_down(instance: &Instance, changes: &RowChanges) -> bool {
     match instance.mode {
-        Mode::Normal => instance.is_behind(),
+        Mode::Normal => instance.is_behind_in(changes.iter().map(|(table, ..)| *table)),
         Mode::LowSpace => instance.most_runs() >= MAX_RUNS,
     }
 }
@@ -178,9 +178,9 @@ impl Engine for Disk {
         if batch.is_empty() {
             return Ok(());
         }
-        if must_slow_down(&instance) {
+        if must_slow_down(&instance, &batch) {
             drop(instance);
-            self.wait_for_compaction();
+            self.wait_for_compaction(&batch);
             instance = self.shared.instance()?;
         }
         match instance.mode {
