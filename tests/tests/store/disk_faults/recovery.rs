@@ -429,7 +429,9 @@ async fn queue_pictures_for_down_node(down: &mut Node, other: &Node) {
 
 /// The first node has returned, and not even its reserve has space for its backlog.
 async fn pair_with_unstored_backlog(volume: &Volume) -> Cluster {
-    let mut cluster = cluster_on(&[volume], 2, |node| node.set("persistence.replicas", "0")).await;
+    // A crash repeats some pictures, and these must not push others out of the queues.
+    let adjust = |node: NodeOptions| node.set("persistence.replicas", "0").set("persistence.queue_bytes", "32MiB");
+    let mut cluster = cluster_on(&[volume], 2, adjust).await;
     let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
     queue_pictures_for_down_node(full, other).await;
     fill_disk(&volume.path, 7 << 20);
@@ -692,6 +694,7 @@ async fn stop_right_after_space_was_freed_repeats_no_backlog() {
     let mut cluster = pair_with_unstored_backlog(&volume).await;
     let [full, other] = &mut cluster.nodes[..] else { unreachable!() };
     std::fs::remove_file(volume.path.join("filler")).unwrap();
+    full.wait_until_ready().await; // a signal ends a start at once, like a crash
     tokio::join!(full.terminate(), other.terminate());
     tokio::join!(full.restart(), other.restart());
     assert_gets_backlog(full, 0).await;
