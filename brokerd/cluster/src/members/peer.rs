@@ -41,6 +41,8 @@ pub(crate) struct Peer {
     pub(crate) redial: Notify,
     /// The peer could not store a part of its backlog. Wakes the task that waits for it to do so.
     pub(crate) refused_backlog: Notify,
+    /// When this node's store last refused a frame of the peer, unless the peer has learned since that all is stored.
+    pub(crate) refused_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) disk_full_at: Mutex<Option<tokio::time::Instant>>,
     pub(crate) roster_changed: Notify,
     /// The peer has been silent for almost `cluster.peer_timeout`. Wakes the readers of its control links.
@@ -98,6 +100,7 @@ impl Peer {
             rows_applied: Notify::new(),
             redial: Notify::new(),
             refused_backlog: Notify::new(),
+            refused_at: Mutex::default(),
             disk_full_at: Mutex::default(),
             roster_changed: Notify::new(),
             fell_silent: Notify::new(),

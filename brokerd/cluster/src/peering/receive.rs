@@ -104,6 +104,7 @@ impl<'a> Frame<'a> {
                 if outcome.is_refusal() {
                     let why = if outcome == Outcome::FullThere { Why::Full } else { Why::StoreDown };
                     received.refuse(generation, number, count, why as i32);
+                    *peer.refused_at.lock() = Some(tokio::time::Instant::now());
                 }
                 received.mark_done(generation, number);
                 drop(received);

@@ -69,7 +69,10 @@ pub(crate) async fn has_stored_here(core: &Core, sender: &str, and_log: bool) ->
 }
 
 pub(super) async fn answer(core: &Core, peer: &Peer, and_log: bool) -> Bytes {
-    encode(has_stored_here(core, &peer.name, and_log).await)
+    let refused_at = *peer.refused_at.lock();
+    let has_stored = has_stored_here(core, &peer.name, and_log).await;
+    peer.refused_at.lock().take_if(|at| has_stored && refused_at == Some(*at));
+    encode(has_stored)
 }
 
 const fn encode(value: bool) -> Bytes {

@@ -13,7 +13,7 @@ const QUIET_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Cluster {
-    /// Completes when this node forgets no more copies. A restart would repeat them.
+    /// Completes when neither this node nor its peers forget any more copies. A restart would repeat them.
     pub async fn await_forgotten_copies(&self) {
         let core = &self.shared.core;
         let mut lowest = usize::MAX;
@@ -22,6 +22,7 @@ impl Cluster {
             let mut count = 0;
             for peer in core.all_peers().iter().filter(|peer| peer.is_linked()) {
                 count += core.hot.with_queue(peer.slot, |queue| queue.unstored_count()).0;
+                count += usize::from(peer.refused_at.lock().is_some_and(|at| at.elapsed() < QUIET_TIME));
             }
             if count < lowest {
                 lowest = count;

@@ -28,6 +28,9 @@ impl Broker {
         };
         let announce = async {
             // A timeout only causes duplicates.
+            if let Some(store) = &self.store {
+                unwritten::await_recovery(store).await;
+            }
             let _ = timeout(BACKLOG_TIMEOUT, cluster.await_forgotten_copies()).await;
             cluster.set_stops_soon();
         };

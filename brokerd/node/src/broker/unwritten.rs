@@ -18,6 +18,7 @@ const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
 const TIME_PER_MESSAGE: Duration = Duration::from_micros(200);
 /// Service managers often kill a process 30 s after SIGTERM.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// With replicas: the copies for full or stopping peers that this node has stored. Without replicas, the file of the queues has them.
@@ -53,6 +54,16 @@ impl PersistedCopies {
 fn lacks_space(store: &Store) -> bool {
     let is_down = matches!(store.state(), State::Down(_));
     is_down && store.is_out_of_room() && !store.caps().is_shared
+}
+
+/// Lets a failed store notice space that was just freed. Its peers repeat what it writes after its last answer to them.
+pub(super) async fn await_recovery(store: &Store) {
+    let recovered = async {
+        while lacks_space(store) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _ = timeout(RECOVERY_TIMEOUT, recovered).await;
 }
 
 /// Gives the operator the time to free space for messages that exist nowhere else. Returns whether they are written.
