@@ -1,4 +1,5 @@
 mod list;
+mod replay;
 mod rows;
 
 use std::io::{IsTerminal, Write};
@@ -26,14 +27,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// `brokerctl histories add` begins to record messages. With FILTER, this command prints
 /// them, newest first, and says since when the history is complete. That needs the operator role.
-/// Ctrl-C cancels a search. Without FILTER, the command lists the histories.
+/// Ctrl-C cancels a search. Without FILTER, the command lists the histories. To search the
+/// topic `replay`, put it last, after `--`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("selection").multiple(true), after_help = "Examples:
+#[command(group = clap::ArgGroup::new("selection").multiple(true), args_conflicts_with_subcommands = true, after_help = "Examples:
   brokerctl history
   brokerctl history 'sensors/7/#' --since 1h
   brokerctl history --client pump-7 --since 70m --until 50m
   brokerctl -o csv history 'sensors/#' --since 2030-01-31T18:00Z --oldest-first")]
 pub(crate) struct History {
+    #[command(subcommand)]
+    verb: Option<Verb>,
     /// The topics to show, such as 'sensors/7/#'
     #[arg(value_parser = topic_filter, group = "selection")]
     filter: Option<String>,
@@ -54,6 +58,11 @@ pub(crate) struct History {
     history: Option<String>,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    Replay(replay::Replay),
+}
+
 /// The text goes to the node, whose clock decides what `1h` means.
 fn moment(text: &str) -> Result<String, &'static str> {
     parse_moment(text, 0).map(|_| text.to_owned())
@@ -68,8 +77,15 @@ pub(super) async fn list_histories(session: &mut CommandContext<'_>) -> Result<(
 }
 
 impl History {
+    pub(crate) const fn has_rows(&self) -> bool {
+        self.verb.is_none()
+    }
+
     pub(crate) async fn run(self, session: &mut CommandContext<'_>) -> Result<(), Failure> {
         session.refuse_node_flag("a history has the messages of all nodes: leave out --node")?;
+        if let Some(Verb::Replay(replay)) = self.verb {
+            return replay.run(session).await;
+        }
         // Other nouns have this verb. With any option, `list` is a topic.
         let has_options = [&self.since, &self.until, &self.client, &self.history].iter().any(|it| it.is_some());
         let filter = self.filter.or_else(|| self.client.is_some().then(|| "#".to_owned()));

@@ -199,6 +199,9 @@ impl Command {
 
     /// Whether the command prints rows, which `-o csv` requires.
     pub(crate) const fn has_rows(&self) -> bool {
+        if let Self::History(history) = self {
+            return history.has_rows();
+        }
         match self {
             Self::Bridges(bridges) => bridges.has_rows(),
             Self::Broker(broker) => broker.has_rows(),
@@ -215,7 +218,6 @@ impl Command {
             | Self::Exclusive(exclusive::Exclusive::List(_))
             | Self::Groups(groups::Groups::List(_))
             | Self::Histories(histories::Histories::List)
-            | Self::History(_)
             | Self::Node(node::Node::Status)
             | Self::Rebalance(rebalance::Rebalance::Status)
             | Self::Retainer(retainer::Retainer::Topics { .. })

@@ -35,6 +35,8 @@ struct Source<'a> {
     view: &'a View,
     /// The hashes of the clients on this node, if the workers can list them. No stored session begins during a round.
     local_clients: Option<HashSet<u64>>,
+    /// The id of the replica, if the ends of long queues stay in it as segments.
+    kept_as: Option<u64>,
 }
 
 impl Handoff {
@@ -47,10 +49,35 @@ impl Handoff {
         view: &View,
         contents: &mut StoreContents,
     ) -> Result<(), StoreError> {
-        let (mut transfer, mut planner) = Transfer::begin(&self.parts.store, held, view.cluster, store.id).await?;
+        let contacts = self.parts.network.contacts();
+        let mut members = contacts.iter().filter(|contact| view.member(&contact.name).is_some());
+        if members.all(|member| member.form.has_segments()) {
+            match self.import_parts(store, held, view, contents, true).await {
+                // Only an import of whole queues can free the replica as it goes.
+                Err(StoreError::Full) if held.moved().is_none() => {
+                    let StoreContents { sessions, delayed, .. } = std::mem::take(contents);
+                    self.delete(&sessions, &delayed, std::iter::empty()).await?;
+                }
+                result => return result,
+            }
+        }
+        self.import_parts(store, held, view, contents, false).await
+    }
+
+    async fn import_parts(
+        &self,
+        store: &StoreEntry,
+        held: &Arc<dyn ReplicaStore>,
+        view: &View,
+        contents: &mut StoreContents,
+        may_leave_tails: bool,
+    ) -> Result<(), StoreError> {
+        let (mut transfer, mut planner) =
+            Transfer::begin(&self.parts.store, held, view.cluster, store.id, may_leave_tails).await?;
+        let kept_as = store.replica.as_ref().map(|replica| replica.id).filter(|_| transfer.leaves_tails());
         let local_clients = self.parts.host.client_hashes(client_filter::hash).await.map(HashSet::from_iter);
         self.parts.host.commit().await; // the store may still have sessions that the workers have ended
-        let source = Source { pages: self.take_sessions(store, held).await, held, view, local_clients };
+        let source = Source { pages: self.take_sessions(store, held).await, held, view, local_clients, kept_as };
         let copy = async {
             transfer.copy_bodies().await?;
             self.import_sessions(&mut transfer, &mut planner, source, &mut contents.sessions).await?;
@@ -94,12 +121,34 @@ impl Handoff {
         while !batch.is_full()
             && let Some(mut page) = source.pages.next(source.held).await?
         {
-            page.retain_mut(|head| is_whole(head) && planner.prepare(head));
+            page.retain(&is_whole);
+            let mut page = self.resolve_tails(page, source).await?;
+            page.retain_mut(|head| planner.prepare(head));
             self.resolve_conflicts(&mut page, source).await;
             planner.add(&mut batch, page);
             tokio::task::yield_now().await; // a page that was read ahead takes no wait
         }
         Ok(batch)
+    }
+
+    /// Turns the end of each long queue into a segment of its session, or lists it for the copy.
+    async fn resolve_tails(
+        &self,
+        mut page: Vec<SessionHead>,
+        source: &Source<'_>,
+    ) -> Result<Vec<SessionHead>, StoreError> {
+        if let Some(id) = source.kept_as {
+            let left = page.iter_mut().filter_map(|head| plan::leave_tail(head, id)).count();
+            let kept = self.parts.store.kept_replicas();
+            if left > 0 && !kept.ids().contains(&id) {
+                read_replica(source.held, |held| held.keep_segments()).await?;
+                kept.insert(id, source.held.clone());
+            }
+        }
+        if page.iter().all(|head| head.tail.is_none()) {
+            return Ok(page);
+        }
+        read_replica(source.held, |held| page.iter_mut().try_for_each(|head| held.list_tail(head)).map(|()| page)).await
     }
 
     /// A store holds one session for each client, so conflicts with local sessions are resolved before the import.
@@ -110,7 +159,7 @@ impl Handoff {
         let candidate = |head: &SessionHead| Candidate {
             client_id: (*head.client_id).into(),
             epoch: Epoch(head.epoch),
-            queued: head.queue.len() as u64,
+            queued: head.queue.len() as u64 + plan::count_in_segments(head),
         };
         let candidates: Vec<_> = heads.iter().filter(may_conflict).map(candidate).collect();
         if candidates.is_empty() {

@@ -30,6 +30,7 @@ fn is_owner(state: &State, store: u64, generation: u64) -> bool {
 /// The replicas that the last process has left.
 #[derive(Default)]
 pub struct Opened {
+    pub(super) with_segments: Vec<u64>,
     pub(super) held: BTreeMap<u64, HeldReplica>,
     pub(super) unreadable: Vec<Unlisted>,
 }
@@ -42,7 +43,11 @@ impl Opened {
             for name in replicas.names() {
                 let Some((store, id)) = parse_name(&name) else { continue };
                 match replicas.open(&name).map(|held| held.commits().is_some().then_some(held)) {
-                    Ok(Some(held)) => drop(opened.held.insert(id, HeldReplica::new(store, held.into(), None, 0))),
+                    Ok(Some(held)) => {
+                        // In doubt, it stays until all members confirm that no session refers to it.
+                        opened.with_segments.extend(held.has_segments().unwrap_or(true).then_some(id));
+                        opened.held.insert(id, HeldReplica::new(store, held.into(), None, 0));
+                    }
                     Ok(None) => drop(replicas.remove(&name)), // the next start tries again
                     Err(error) => {
                         tracing::error!(%error, "cannot read a replica: it stays until another node has its sessions");

@@ -32,9 +32,10 @@ fn doubt_about(view: &View, id: u64, held: &HeldReplica) -> Option<Unlisted> {
     (held.lineage != Lineage::Watched || judge_replica(replica, view, &[]) != Verdict::TakenOver).then_some(replica)
 }
 
-fn doubtful_replicas(state: &State) -> Option<(View, Vec<Unlisted>)> {
+/// `kept` are the replicas that still have segments.
+fn doubtful_replicas(state: &State, kept: &[u64]) -> Option<(View, Vec<Unlisted>)> {
     let view = state.saved.view.as_ref().filter(|view| state.role == Role::Member && view.is_settled())?;
-    let unlisted = state.replicas.iter().filter(|(id, held)| !is_needed(view, **id, held));
+    let unlisted = state.replicas.iter().filter(|(id, held)| !is_needed(view, **id, held) && !kept.contains(id));
     let readable = unlisted.filter_map(|(id, held)| doubt_about(view, *id, held));
     let all: Vec<Unlisted> = readable.chain(state.unreadable_replicas.iter().copied()).collect();
     (!all.is_empty()).then(|| (view.clone(), all))
@@ -44,11 +45,11 @@ impl Handoff {
     /// The complete replicas on this node whose data no other member is known to have.
     #[must_use]
     pub fn count_last_copies(&self) -> usize {
-        let state = self.state.lock();
+        let (state, kept) = (self.state.lock(), self.parts.store.kept_replicas().ids());
         let Some(view) = &state.saved.view else { return 0 };
         let is_last_copy = |(id, held): &(&u64, &HeldReplica)| match view.store(held.store) {
             Some(store) if is_needed(view, **id, held) => !view.is_owned(store) && held.data.commits().is_some(),
-            _ => doubt_about(view, **id, held).is_some(),
+            _ => kept.contains(id) || doubt_about(view, **id, held).is_some(),
         };
         state.replicas.iter().filter(is_last_copy).count() + state.unreadable_replicas.len()
     }
@@ -90,9 +91,9 @@ impl Handoff {
         let unneeded: Vec<(u64, HeldReplica)> = {
             let State { saved, replicas, role, .. } = &mut *self.state.lock();
             let Some(view) = saved.view.as_ref().filter(|_| *role == Role::Member) else { return };
-            replicas
-                .extract_if(.., |id, held| !is_needed(view, *id, held) && doubt_about(view, *id, held).is_none())
-                .collect()
+            let kept = self.parts.store.kept_replicas().ids();
+            let is_unused = |id: u64, held: &HeldReplica| !is_needed(view, id, held) && !kept.contains(&id);
+            replicas.extract_if(.., |id, held| is_unused(*id, held) && doubt_about(view, *id, held).is_none()).collect()
         };
         for (id, held) in unneeded {
             if let Some(moved) = held.data.moved() {
@@ -102,11 +103,33 @@ impl Handoff {
         }
     }
 
+    /// Reports the progress of the sessions that take over segments of replicas, and retires these replicas afterwards.
+    pub(super) async fn watch_kept_replicas(self: Arc<Self>) {
+        let kept = self.parts.store.kept_replicas();
+        loop {
+            self.wait_for(|_| (!kept.ids().is_empty()).then_some(())).await;
+            let (before, mut reported_at) = (kept.messages_read(), Instant::now());
+            while !kept.ids().is_empty() {
+                sleep(timeouts::TICK).await;
+                if reported_at.elapsed() >= timeouts::PROGRESS_INTERVAL {
+                    reported_at = Instant::now();
+                    tracing::info!(copied = kept.messages_read() - before, "copying the long queues of a failed node");
+                }
+            }
+            tracing::info!(
+                copied = kept.messages_read() - before,
+                "the long queues of a failed node have two copies again"
+            );
+            self.update(|_| ());
+        }
+    }
+
     /// Asks the members about the other replicas.
     pub(super) async fn retire_doubtful_replicas(self: Arc<Self>) {
         let mut unconfirmed_since = BTreeMap::new();
         loop {
-            let (view, replicas) = self.wait_for(doubtful_replicas).await;
+            let (view, replicas) =
+                self.wait_for(|state| doubtful_replicas(state, &self.parts.store.kept_replicas().ids())).await;
             unconfirmed_since.retain(|id, _| replicas.iter().any(|replica| replica.id == *id));
             let statuses = self.poll_members(&view).await;
             for replica in replicas.into_iter().filter(|_| statuses.len() == view.members.len()) {

@@ -81,6 +81,9 @@ impl Handoff {
     /// The store failed.
     pub async fn with_replicas(parts: Parts, saved: Option<String>, opened: Opened) -> Result<Arc<Self>, StartError> {
         let outgoing = parts.store.copies().cloned().ok_or(StartError::Unsupported)?;
+        for (id, replica) in opened.held.iter().filter(|(id, _)| opened.with_segments.contains(id)) {
+            parts.store.kept_replicas().insert(*id, replica.data.clone());
+        }
         let label = read_label(&parts.store).await?;
         let has_sessions = !parts.store.scan_sessions(None, 1, false).await?.items.is_empty();
         let written = saved.unwrap_or_default();
@@ -154,6 +157,7 @@ impl Handoff {
                 brokerd_base::boxed(self.clone().save_views()),
                 brokerd_base::boxed(self.clone().read_ahead()),
                 brokerd_base::boxed(self.clone().retire_doubtful_replicas()),
+                brokerd_base::boxed(self.clone().watch_kept_replicas()),
                 brokerd_base::boxed(self.clone().save_acknowledged()),
             ];
             work.into_iter().chain(upkeep).collect::<tokio::task::JoinSet<()>>().join_all().await;

@@ -91,8 +91,14 @@ impl Handoff {
     /// `has_data` returns whether the local store has any data.
     pub async fn await_turn_to_stop<F: Future<Output = bool>>(self: &Arc<Self>, has_data: impl Fn() -> F) {
         let (mut deadline, mut stopping) = (Instant::now() + timeouts::STOP_TIMEOUT, BTreeSet::new());
+        let mut copied = 0;
         while let Some(view) = self.view().filter(|_| self.is_active_member()) {
-            let needs_replica = has_data().await && !self.has_replica();
+            let kept = self.parts.store.kept_replicas();
+            let has_segments = !kept.ids().is_empty();
+            if std::mem::replace(&mut copied, kept.messages_read()) < copied {
+                deadline = Instant::now() + timeouts::STOP_TIMEOUT;
+            }
+            let needs_replica = has_segments || has_data().await && !self.has_replica();
             let (is_serving, is_copying) = {
                 let state = self.state.lock();
                 (state.service.is_serving(), state.is_copying)

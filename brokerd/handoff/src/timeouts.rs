@@ -108,3 +108,5 @@ pub(super) const ACKNOWLEDGED_INTERVAL: Duration = Duration::from_secs(5);
 /// A replica is set aside if no member confirms its data in this time. When two clusters meet, their nodes join one by one.
 pub(super) const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
+/// How often long work logs its progress.
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -129,7 +129,7 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
         // The drain ends by itself when it stalls.
         tokio::select! {
             () = broker.drain_before_stop(config.node.drain_on_stop) => {}
-            () = manager.extend_stop_timeout(async || format!("stopping: {} sessions left", broker.workers().count().await.total)) => {}
+            () = manager.extend_stop_timeout(async || stop_status(&broker).await) => {}
         }
         // Without a drain, the operator has chosen to leave the data here.
         if !config.node.drain_on_stop.is_zero() {
@@ -138,6 +138,14 @@ async fn serve(cli: &Cli, running: &Running, triggers: Triggers, stop: &Cancella
     }
     let lost = broker.stop_checked().await.err();
     failure.or(lost).map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
+}
+
+async fn stop_status(broker: &Broker) -> String {
+    let sessions = broker.workers().count().await.total;
+    match broker.workers().count_unmoved_messages().await {
+        0 => format!("stopping: {sessions} sessions left"),
+        messages => format!("stopping: {sessions} sessions left, and {messages} messages in long queues"),
+    }
 }
 
 fn report_reload(manager: &Manager, step: ReloadStep) {

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use mqtt::session::{EndCause, Granted};
+use mqtt::session::{EndCause, Granted, Segment};
 use mqtt::{MessageId, PacketId};
 
 use crate::{Drops, UnixMillis};
@@ -33,6 +33,8 @@ pub struct SessionDetails {
     pub times: Option<SessionTimes>,
     pub drops: Option<Box<Drops>>,
     pub full_queue: Option<FullQueueTimes>,
+    /// The parts of the queue that are stored elsewhere, in order.
+    pub segments: Vec<Segment>,
 }
 
 /// For a queue that has its share of the node's space, so that no restart prolongs the refusal of its publishers.
@@ -83,5 +85,19 @@ impl SessionDetails {
             + 96 * (self.former_groups.len() + self.suspended.len())
             + 8 * ids
             + size_of_val(&*self.gap_marks)
+            + size_of_val(&*self.segments)
+    }
+
+    /// Adds the numbers of a segment that no other one has.
+    pub fn add_segment(&mut self, new: Segment) {
+        let mut first = new.first;
+        let mut parts = Vec::new();
+        for known in &self.segments {
+            parts.push(Segment { first, last: new.last.min(known.first.saturating_sub(1)), ..new });
+            first = first.max(known.last.saturating_add(1));
+        }
+        parts.push(Segment { first, ..new });
+        self.segments.extend(parts.into_iter().filter(|part| part.first <= part.last));
+        self.segments.sort_by_key(|segment| segment.first);
     }
 }

@@ -33,6 +33,7 @@ mod record;
 #[cfg(feature = "redis")]
 mod redis;
 mod reserve;
+mod segments;
 #[cfg(feature = "sql")]
 mod sql;
 mod stats;
@@ -78,6 +79,8 @@ pub use format::{
 };
 pub use front::queued_ids::{QueuedIds, REPEATS_NOTE};
 pub use record::{HISTORY_PREFIX, successor_id, superseded_id};
+#[doc(hidden)]
+pub use segments::{KeptReplicas, SegmentPage, SegmentReader, segment_client_id, segment_id};
 
 /// The log message after changes went to another server than before.
 #[cfg(any(feature = "redis", feature = "sql"))]

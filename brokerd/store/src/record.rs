@@ -105,6 +105,20 @@ impl SessionRecord {
         self.client_id.starts_with(HISTORY_PREFIX) || self.is_placeholder() || !self.memberships().is_empty()
     }
 
+    /// Whether saving the record may have to rename the stored session. One that leaves its queue to a segment gives it its
+    /// place in the store, and takes another one.
+    pub(crate) fn may_have_new_name(&self) -> bool {
+        let is_split = crate::segment_id(&self.client_id).is_some() || !self.details.segments.is_empty();
+        is_split || self.is_placeholder() || successor_id(&self.client_id).is_some()
+    }
+
+    /// Whether the import of a replica may leave the end of the queue in the replica.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_have_segments(&self) -> bool {
+        !self.is_placeholder() && self.memberships().is_empty()
+    }
+
     /// See [`Self::into_placeholder`].
     #[must_use]
     pub fn is_placeholder(&self) -> bool {

@@ -7,7 +7,7 @@ pub struct QueryRequest {
     pub node: ::prost::alloc::string::String,
     #[prost(
         oneof = "query_request::Question",
-        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1020, 1030, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045, 1050, 1051, 1052, 1053, 1060"
+        tags = "1001, 1002, 1003, 1004, 1005, 1006, 1007, 1008, 1009, 1010, 1020, 1030, 1032, 1033, 1034, 1035, 1036, 1040, 1041, 1042, 1043, 1044, 1045, 1050, 1051, 1052, 1053, 1060"
     )]
     pub question: ::core::option::Option<query_request::Question>,
 }
@@ -34,6 +34,11 @@ pub mod query_request {
         LocalHistories(super::Nothing),
         #[prost(message, tag = "1008")]
         HistoryScan(super::QueryHistoryScan),
+        #[prost(message, tag = "1009")]
+        Replay(super::QueryReplay),
+        /// Only for other nodes.
+        #[prost(message, tag = "1010")]
+        ReplayDelivery(super::QueryReplayDelivery),
         #[prost(message, tag = "1020")]
         Sparkplug(super::QuerySparkplug),
         /// Only for other nodes.
@@ -556,7 +561,7 @@ pub struct QueryMove {
 pub struct QueryReply {
     #[prost(
         oneof = "query_reply::Answer",
-        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1020, 1030, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045, 1050, 1052, 1053, 1060, 1061"
+        tags = "1, 1000, 1001, 1002, 1003, 1004, 1005, 1006, 1008, 1009, 1010, 1020, 1030, 1032, 1033, 1034, 1036, 1040, 1041, 1043, 1045, 1050, 1052, 1053, 1060, 1061"
     )]
     pub answer: ::core::option::Option<query_reply::Answer>,
 }
@@ -583,6 +588,10 @@ pub mod query_reply {
         History(super::QueryHistoryPage),
         #[prost(message, tag = "1008")]
         HistoryScan(super::QueryHistoryScanned),
+        #[prost(message, tag = "1009")]
+        Replay(super::QueryReplayed),
+        #[prost(message, tag = "1010")]
+        ReplayDelivery(super::QueryReplayDelivered),
         #[prost(message, tag = "1020")]
         Sparkplug(super::QuerySparkplugViews),
         #[prost(message, tag = "1030")]
@@ -856,6 +865,96 @@ pub struct QueryRecorded {
     /// The key in `births` of the birth that names its aliases, or 0.
     #[prost(uint64, tag = "10")]
     pub birth: u64,
+    /// Only between nodes, in place of the payload: the whole message, as a queue entry in the format of the store.
+    #[prost(bytes = "vec", tag = "11")]
+    pub entry: ::prost::alloc::vec::Vec<u8>,
+}
+/// Sends recorded messages to one receiver, for about two seconds. The node keeps no state, so a caller cancels a replay by
+/// asking no more.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryReplay {
+    /// As in a search. An empty `until` is the time of the first request.
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub since: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub until: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub history: ::prost::alloc::string::String,
+    /// A client id, `$share/GROUP/FILTER`, or `$bridge/NAME`. The name of a bridge is enough if no client has it.
+    #[prost(string, tag = "5")]
+    pub to: ::prost::alloc::string::String,
+    /// Only counts the messages.
+    #[prost(bool, tag = "6")]
+    pub dry_run: bool,
+    /// `next` of the previous answer, or empty.
+    #[prost(string, tag = "7")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// The counts are those of one request.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueryReplayed {
+    /// The full name of the receiver, for the next request.
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub sent: u64,
+    /// Messages that none of the receiver's subscriptions matches.
+    #[prost(uint64, tag = "3")]
+    pub skipped: u64,
+    /// Messages of any topic that the store has lost.
+    #[prost(uint64, tag = "4")]
+    pub unreadable: u64,
+    /// About how many messages are left to search.
+    #[prost(uint64, tag = "5")]
+    pub remaining: u64,
+    /// Empty at the end.
+    #[prost(string, tag = "6")]
+    pub next: ::prost::alloc::string::String,
+    /// The time of the last message that was sent or skipped, or 0.
+    #[prost(uint64, tag = "7")]
+    pub last_at: u64,
+    /// The parts of the period of which messages may be missing.
+    #[prost(message, repeated, tag = "8")]
+    pub gaps: ::prost::alloc::vec::Vec<QueryHistoryGap>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryHistoryGap {
+    #[prost(string, tag = "1")]
+    pub history: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    #[prost(uint64, tag = "3")]
+    pub until: u64,
+    /// A restart or a failover has ended at `until`, which loses only messages at QoS 0.
+    #[prost(bool, tag = "4")]
+    pub only_qos0: bool,
+}
+/// Without entries, this only asks for the receiver's capacity.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryReplayDelivery {
+    #[prost(string, tag = "1")]
+    pub to: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub entries: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueryReplayDelivered {
+    /// Whether the node has the receiver.
+    #[prost(bool, tag = "1")]
+    pub is_found: bool,
+    /// If not, no entry was handled.
+    #[prost(bool, tag = "2")]
+    pub is_accepted: bool,
+    /// How many of the entries the receiver has got.
+    #[prost(uint64, tag = "3")]
+    pub sent: u64,
+    /// How many more it takes now.
+    #[prost(uint32, tag = "4")]
+    pub capacity: u32,
 }
 /// The part of one history in a search.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -882,6 +981,9 @@ pub struct QueryHistoryScan {
     pub from_seq: u64,
     #[prost(uint64, tag = "10")]
     pub to_seq: u64,
+    /// Fills `entry` of the rows.
+    #[prost(bool, tag = "11")]
+    pub with_entries: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct QueryHistoryScanned {

@@ -572,7 +572,7 @@ pub struct Response {
 pub struct RequestBody {
     #[prost(
         oneof = "request_body::Call",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 25, 26, 27, 28"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 25, 26, 27, 28, 29"
     )]
     pub call: ::core::option::Option<request_body::Call>,
 }
@@ -645,7 +645,72 @@ pub mod request_body {
         /// Fetches a part of a long request or answer.
         #[prost(message, tag = "28")]
         Part(super::PartRequest),
+        /// Answered by a QueueAnswer.
+        #[prost(message, tag = "29")]
+        Queue(super::QueueRequest),
     }
+}
+/// A request about the stored queues without a client.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueRequest {
+    #[prost(oneof = "queue_request::What", tags = "1, 2")]
+    pub what: ::core::option::Option<queue_request::What>,
+}
+/// Nested message and enum types in `QueueRequest`.
+pub mod queue_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum What {
+        #[prost(message, tag = "1")]
+        Read(super::SegmentRead),
+        /// Which segments do the receiver's sessions refer to?
+        #[prost(message, tag = "2")]
+        References(crate::admin::Nothing),
+    }
+}
+/// Asks for the first messages between two sequence numbers.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SegmentRead {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The session in the replica with that id, or 0 if the id names a session.
+    #[prost(uint64, tag = "2")]
+    pub replica_sid: u64,
+    #[prost(uint64, tag = "3")]
+    pub first: u64,
+    #[prost(uint64, tag = "4")]
+    pub last: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueAnswer {
+    /// The receiver does not have the queue.
+    #[prost(bool, tag = "1")]
+    pub is_missing: bool,
+    /// The receiver's wall clock, to which the times in the entries refer.
+    #[prost(uint64, tag = "2")]
+    pub wall: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub messages: ::prost::alloc::vec::Vec<QueuedMessage>,
+    /// The segment has no other messages up to this number.
+    #[prost(uint64, tag = "4")]
+    pub up_to: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub references: ::prost::alloc::vec::Vec<SegmentReference>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueuedMessage {
+    #[prost(uint64, tag = "1")]
+    pub seq: u64,
+    /// A queue entry in the format of the store.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub entry: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SegmentReference {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// No session of the node needs an earlier message.
+    #[prost(uint64, tag = "2")]
+    pub first: u64,
 }
 /// A body that its sender offers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -2,6 +2,7 @@
 //! fails.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod backlogs;
 mod bulk_moves;
 mod clean_members;
 mod deep_queues;
@@ -13,6 +14,7 @@ mod ended_members;
 mod failover;
 mod full_redis;
 mod history;
+mod history_replay;
 mod interrupted_delayed;
 mod kill_bridge;
 mod kill_delayed;

@@ -197,7 +197,8 @@ impl Drain {
             let pages_before = std::mem::replace(&mut pages, workers.pages_sent().await);
             let has_progress = std::mem::replace(&mut before, left) > left || pages > pages_before;
             if has_progress {
-                tracing::info!(left, "moving sessions to other nodes before the stop");
+                let messages = workers.count_unmoved_messages().await;
+                tracing::info!(left, messages, "moving sessions to other nodes before the stop");
             }
             // The drain has its own limit for departures.
             let is_waiting = sessions.as_ref().is_some_and(|peers| peers.is_paused())

@@ -13,7 +13,8 @@ use proto::admin::node_answer::Answer;
 use proto::admin::{ExportQuestion, NodeAnswer, Piece};
 use proto::job_recording::RecordingStep;
 use store::archive::{
-    ExportChunk, Head, PartRequest, VERSION, export, export_delayed, export_identities, export_jobs, outbox_rows,
+    ExportChunk, Head, PartRequest, VERSION, export_delayed, export_identities, export_jobs, export_with_segments,
+    outbox_rows,
 };
 use tokio::time::Instant;
 
@@ -164,7 +165,7 @@ impl StoredData {
         if cursor.is_empty() {
             self.workers.hand_changes_over().await; // include all changes already confirmed to clients
         }
-        export(store, wanted, cursor).await.map_err(|error| error.to_string())
+        export_with_segments(store, Some(&self.workers), wanted, cursor).await.map_err(|error| error.to_string())
     }
 
     async fn export_delayed(&self, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, String> {

@@ -58,6 +58,8 @@ operations! {
     /// Also the reasons of dead letters, which can quote payloads.
     ReadPayloads: Operate, Chosen;
     SearchHistory: Operate, Cluster;
+    /// Its first request. The later ones count as a search.
+    HistoryReplay: Operate, Cluster, "history replay";
     /// A test, a dry run, or the state of running work.
     Inspect: Operate, Chosen;
     ClientsDisconnect: Operate, Chosen, "clients disconnect";

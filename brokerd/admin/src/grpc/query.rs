@@ -92,8 +92,10 @@ impl Service {
     ) -> Result<Answer, Status> {
         let to_status = |error| match error {
             SearchError::Invalid(why) => Status::invalid_argument(why),
-            SearchError::NoHistory(why) => Status::not_found(why),
-            SearchError::Unavailable(..) => Status::unavailable(error.to_string()),
+            SearchError::NoHistory(why) | SearchError::NoReceiver(why) => Status::not_found(why),
+            SearchError::Unavailable(..) | SearchError::ReceiverUnavailable(..) => {
+                Status::unavailable(error.to_string())
+            }
         };
         Ok(match (question, self.this.histories()) {
             (Question::Tenants(_), _) if !request.node.is_empty() => {
@@ -104,6 +106,9 @@ impl Service {
             (Question::Histories(_), Some(histories)) => Answer::Histories(histories.list().await),
             (Question::History(search), Some(histories)) => {
                 Answer::History(histories.search(search).await.map_err(to_status)?)
+            }
+            (Question::Replay(replay), Some(histories)) => {
+                Answer::Replay(histories.replay(replay).await.map_err(to_status)?)
             }
             _ => self.ask_stored_config(who, question).await?,
         })

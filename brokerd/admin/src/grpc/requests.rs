@@ -141,7 +141,10 @@ pub(super) fn of_query(question: &Query) -> Option<Intent> {
         | Query::Stores(_)
         | Query::Units(_) => Read.into(),
         Query::Sparkplug(_) => ReadPayloads.into(),
-        Query::History(_) => SearchHistory.into(),
+        Query::Replay(it) if it.cursor.is_empty() && !it.dry_run => {
+            HistoryReplay.on(format!("{} {}", it.filter, it.to))
+        }
+        Query::History(_) | Query::Replay(_) => SearchHistory.into(),
         Query::Access(_) => ReadAccess.into(),
         Query::ClientPurge(id) => ClientsPurge.on(id),
         Query::Rebalance(_) => RebalanceStart.into(),
@@ -153,6 +156,7 @@ pub(super) fn of_query(question: &Query) -> Option<Intent> {
         Query::ConfigChange(change) => config_change(change),
         Query::LocalHistories(_)
         | Query::HistoryScan(_)
+        | Query::ReplayDelivery(_)
         | Query::AccessDigests(_)
         | Query::TenantClients(_)
         | Query::ConfigPeer(_)

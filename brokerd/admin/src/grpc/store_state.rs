@@ -35,7 +35,10 @@ impl StoredData {
             disk_bytes: stats.backend.disk_bytes,
             quarantined: stats.backend.corrupt,
             is_shared: store.caps().is_shared,
-            no_copy: store.copies().map(|copies| copies.why_missing()).unwrap_or_default(),
+            no_copy: match store.kept_replicas().ids().is_empty() {
+                true => store.copies().map(|copies| copies.why_missing()).unwrap_or_default(),
+                false => "the long queues of a failed node are still being copied".to_owned(),
+            },
             free_bytes: stats.backend.free_bytes,
             ..queues
         }
@@ -72,7 +75,10 @@ impl StoredData {
             ("store.pending.changes", stats.queued_ops),
             ("store.pending.bytes", stats.queued_bytes),
             ("store.disk.bytes", stats.backend.disk_bytes),
-            ("store.copies", u64::from(store.copies().is_some_and(|copies| copies.is_named()))),
+            (
+                "store.copies",
+                u64::from(store.copies().is_some_and(|it| it.is_named()) && store.kept_replicas().ids().is_empty()),
+            ),
             ("store.disk.free.bytes", stats.backend.free_bytes),
             ("store.messages.shared", stats.backend.shared_messages),
         ]);

@@ -6,7 +6,7 @@ use std::ops::Range;
 /// Stopped histories are searched alone, and a node has at most 16 sections. Nodes may differ in their sections.
 pub(super) const MAX_PARTS: usize = 64;
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cursor {
     /// Fixed by the first page, because `1h` would move.
     pub(super) since: u64,

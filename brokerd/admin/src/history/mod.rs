@@ -6,6 +6,7 @@ mod cursor;
 mod filters;
 mod merge;
 mod recorder;
+mod replay;
 mod scan;
 mod search;
 mod survey;
@@ -69,6 +70,7 @@ impl Histories {
         match question {
             Question::LocalHistories(_) => Some(Answer::Histories(self.describe_local().await)),
             Question::HistoryScan(scan) => Some(self.scan(scan).await.map_or_else(Answer::Error, Answer::HistoryScan)),
+            Question::ReplayDelivery(delivery) => Some(self.deliver_replayed(delivery).await),
             _ => None,
         }
     }

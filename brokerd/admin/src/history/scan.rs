@@ -50,7 +50,7 @@ impl Histories {
             if chunk.is_empty() {
                 left = if scan.newest_first { left.start..left.start } else { left.end..left.end };
             }
-            for HistoryMessage { seq, at, message, .. } in chunk {
+            for HistoryMessage { seq, at, message, receipt } in chunk {
                 match message {
                     _ if !(scan.since..=scan.until).contains(&at) => {}
                     None => found.unreadable.push(seq),
@@ -60,8 +60,13 @@ impl Histories {
                         if is_full || !found.births.is_empty() && Instant::now() >= deadline {
                             break 'page;
                         }
-                        let Poll::Ready(birth) = births.find(message.topic(), seq, at).await? else { break 'page };
-                        bytes += add_row(&mut found, to_row(seq, at, &message), birth.as_deref());
+                        if scan.with_entries {
+                            let entry = super::replay::encode(message, receipt);
+                            bytes += add_row(&mut found, QueryRecorded { seq, at, entry, ..<_>::default() }, None);
+                        } else {
+                            let Poll::Ready(birth) = births.find(message.topic(), seq, at).await? else { break 'page };
+                            bytes += add_row(&mut found, to_row(seq, at, &message), birth.as_deref());
+                        }
                     }
                     Some(_) => {}
                 }

@@ -26,6 +26,10 @@ pub enum SearchError {
     Invalid(String),
     #[error("{0}")]
     NoHistory(String),
+    #[error("{0}")]
+    NoReceiver(String),
+    #[error("the receiver `{0}` is unavailable: {1}. Try again, or see `brokerctl status`")]
+    ReceiverUnavailable(String, String),
     #[error("the history `{0}` is unavailable: {1}. Try again, or see `brokerctl status`")]
     Unavailable(String, String),
 }
@@ -34,12 +38,33 @@ impl Histories {
     /// # Errors
     /// If the search is invalid, no history has its topics, or one of them is unavailable.
     pub async fn search(self: &Arc<Self>, search: &QueryHistorySearch) -> Result<QueryHistoryPage, SearchError> {
+        let (mut cursor, histories) = self.locate(search).await?;
+        self.read_page(search, &mut cursor, histories, false).await
+    }
+
+    /// The position of a search, and the history for each of its parts.
+    pub(super) async fn locate(
+        self: &Arc<Self>,
+        search: &QueryHistorySearch,
+    ) -> Result<(Cursor, Vec<QueryHistory>), SearchError> {
         let mut cursor = read_cursor(search)?;
         let histories = self.find_histories(search, &cursor).await?;
         if cursor.parts.is_empty() {
             cursor.parts = histories.iter().map(|it| (it.name.clone(), 0..u64::MAX)).collect();
         }
+        Ok((cursor, histories))
+    }
+
+    /// Advances the cursor.
+    pub(super) async fn read_page(
+        self: &Arc<Self>,
+        search: &QueryHistorySearch,
+        cursor: &mut Cursor,
+        histories: Vec<QueryHistory>,
+        with_entries: bool,
+    ) -> Result<QueryHistoryPage, SearchError> {
         let mut scan = QueryHistoryScan {
+            with_entries,
             filter: search.filter.clone(),
             client_id: search.client_id.clone(),
             since: cursor.since,

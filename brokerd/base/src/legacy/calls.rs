@@ -101,6 +101,7 @@ pub fn encode_call(call: Call, form: Form) -> (u32, Bytes, AnswerForm) {
         Call::StopStage(Nothing {}) => (STOP_STAGE, None, Vec::new()),
         Call::Long(it) => (LONG, None, it.encode_to_vec()),
         Call::Part(it) => (PART, None, it.encode_to_vec()),
+        Call::Queue(_) => (TYPED, None, Vec::new()), // the peer declines this kind
     };
     (kind, [first_byte.as_slice(), &body].concat().into(), AnswerForm { form, first_byte })
 }

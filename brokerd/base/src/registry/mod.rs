@@ -4,6 +4,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use proto::peer::{QueueAnswer, QueueRequest};
+
 /// The fencing token for the owners of a client id: the higher one wins. It is a stamp of the hybrid logical clock, in
 /// microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,6 +84,21 @@ pub type OwnedPage = (Vec<Owned>, Option<u64>);
 
 /// What the workers need from the registry of the cluster. A single node uses [`StandaloneRegistry`].
 pub trait ClusterRegistry: Send + Sync {
+    /// See [`LocalSessions::answer_about_queue`]. `None` if the node has no answer within the limit.
+    fn ask_about_queue(
+        &self,
+        _node: String,
+        _: QueueRequest,
+        _limit: std::time::Duration,
+    ) -> Boxed<'_, Option<QueueAnswer>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Whether every other node could take over a session that refers to segments.
+    fn may_leave_segments(&self) -> bool {
+        false
+    }
+
     /// Claims an id. Completes within `cluster.claim_timeout` plus a grace period. If the registrar does not answer,
     /// this node grants the claim itself, unless the claim needs the registrar.
     fn claim(&self, claim: Claim) -> Boxed<'_, Result<Grant, Refusal>>;
@@ -319,6 +336,11 @@ pub struct Loss {
 
 /// What the cluster asks of the sessions on this node. The workers implement it.
 pub trait LocalSessions: Send + Sync {
+    /// Answers a request about the stored queues without a client. `None` if this node cannot tell now.
+    fn answer_about_queue(&self, _: QueueRequest) -> Boxed<'_, Option<QueueAnswer>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Another node owns the id from the epoch of `loss` on. A session here with a lower epoch is closed (MQTT 5.0:
     /// DISCONNECT 0x8E) and dropped. Its will is sent by the rules of a takeover.
     ///

@@ -49,6 +49,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::claims::{self as pb, Done, Refused, reply, request};
 use proto::peer::Call;
+use proto::peer::{QueueAnswer, QueueRequest};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -72,6 +73,10 @@ const RETRY_DELAYS: std::ops::RangeInclusive<Duration> = Duration::from_millis(5
 pub trait Peers: Send + Sync {
     /// Sends a request, which [`Claims::handle`] answers on the other node. Gives up after `deadline`.
     fn request(&self, node: &str, call: Call, deadline: Duration) -> Boxed<'_, Result<Bytes, AskError>>;
+    /// Whether the node has a link, and knows segments.
+    fn has_segments(&self, _node: &str) -> bool {
+        false
+    }
     /// The time that is added to timeouts while this node is overloaded.
     fn strain(&self) -> Duration {
         Duration::ZERO
@@ -668,6 +673,16 @@ impl ClusterRegistry for Claims {
 
     fn batches(&self) -> Option<&dyn brokerd_base::registry::batch::Peers> {
         Some(self)
+    }
+
+    fn ask_about_queue(&self, node: String, request: QueueRequest, limit: Duration) -> Boxed<'_, Option<QueueAnswer>> {
+        Box::pin(async move {
+            prost::Message::decode(self.peers.request(&node, Call::Queue(request), limit).await.ok()?).ok()
+        })
+    }
+
+    fn may_leave_segments(&self) -> bool {
+        ClusterRegistry::others(self).iter().all(|node| self.peers.has_segments(node))
     }
 
     fn hears(&self, node: &str) -> bool {

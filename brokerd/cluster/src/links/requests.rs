@@ -54,6 +54,11 @@ impl State {
 }
 
 impl PendingRequests {
+    /// The form of the current or last link.
+    pub(crate) fn form(&self) -> Form {
+        self.state.lock().form
+    }
+
     /// Registers a new control link. Requests on the previous link remain unanswered.
     pub(crate) fn connect(&self, link: mpsc::Sender<Body>, form: Form) {
         let mut open = self.state.lock();

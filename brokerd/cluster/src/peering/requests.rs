@@ -70,6 +70,10 @@ async fn answer_other(handlers: &Handlers, core: &Core, peer: &Peer, call: Call,
         | Call::Replay(_)
         | Call::ReplicaFilters(_)
         | Call::ClientFilter(_) => handlers.handoff.as_ref()?.answer(call).await,
+        Call::Queue(request) => {
+            let answer = core.local_sessions()?.answer_about_queue(request).await?;
+            Some(prost::Message::encode_to_vec(&answer).into())
+        }
         Call::Handover(_) => handlers.handover.as_ref()?.answer(call).await,
         Call::Retained(ask) => retained::answer(core, peer, ask, form).await,
         Call::Rematch(forward) => Some(core.on_rematch(forward).await),
@@ -108,6 +112,11 @@ impl claims::Peers for ClaimLinks {
     fn is_linked(&self, node: &str) -> bool {
         let peer = self.0.upgrade().and_then(|core| core.peer(node));
         peer.is_some_and(|peer| peer.is_linked())
+    }
+
+    fn has_segments(&self, node: &str) -> bool {
+        let peer = self.0.upgrade().and_then(|core| core.peer(node));
+        peer.is_some_and(|peer| peer.is_linked() && peer.pending_requests.form().has_segments())
     }
 
     fn possible_subscribers(&self, filter: &str) -> Vec<String> {

@@ -38,6 +38,7 @@ pub use parts::tenants::tenant::TenantUsage;
 pub use sessions::history::RefusedRequest;
 pub use settings::custom_queues::{BRIDGE_NOTES, DEAD_LETTERS, RETAINED_LIMIT_FOR_BRIDGES};
 pub use shard::history::HistoryStatus;
+pub use shard::history_replay::{Replayed, ReplayedMessage};
 pub use shard::operate::Redirect;
 pub use shard::restore::{Restored, RestoredSession};
 pub use shard::review::ReviewCounts;

@@ -67,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,
+    pub(crate) holds_segments: Arc<AtomicBool>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) connected: Arc<ConnectedClients>,

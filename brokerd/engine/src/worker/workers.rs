@@ -67,6 +67,8 @@ pub struct Workers {
     pub(crate) queued_wills: Arc<QueuedWills>,
     /// Notified when a worker gets a superseded session.
     pub(crate) superseded: Arc<tokio::sync::Notify>,
+    /// Set when a worker gets a segment, so that a node without any wakes no worker to look for them.
+    pub(crate) holds_segments: Arc<AtomicBool>,
     pub(crate) last_deletions: Arc<LastDeletions>,
     pub(crate) unconfirmed_wills: Arc<UnconfirmedWills>,
     pub(crate) recordings: Arc<NodeRecordings>,
@@ -101,6 +103,7 @@ impl Workers {
             offline: Arc::default(),
             queued_wills: Arc::default(),
             superseded: Arc::default(),
+            holds_segments: Arc::default(),
             last_deletions: Arc::default(),
             unconfirmed_wills: Arc::default(),
             recordings: Arc::default(),

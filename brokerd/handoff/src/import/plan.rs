@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mqtt::session::Segment;
 use store::{NewSessions, Op, SessionHead, SessionRecord, Sid, StoreError};
 
 /// The size of a batch. The workers' commits wait behind it, but each batch adds a file to the store.
@@ -17,6 +18,9 @@ pub(super) struct QueueTarget {
     pub(super) epoch: u64,
     /// The local store already has the entries up to this sequence number.
     pub(super) after: u64,
+    /// The last entry to copy, and the number of entries up to it.
+    pub(super) last: u64,
+    pub(super) count: usize,
 }
 
 /// Sessions that the local store creates at once.
@@ -144,11 +148,27 @@ impl PendingWrites {
         }
         let after = earlier.map_or(0, last_message);
         if last_message(head) > after {
-            self.targets.insert(source, QueueTarget { sid, epoch, after });
+            self.targets
+                .insert(source, QueueTarget { sid, epoch, after, last: last_message(head), count: head.queue.len() });
         }
         self.states.extend(in_flight_ops(head));
         self.records.extend(head.record.clone().map(|record| Op::SaveSession { sid, epoch, record: Box::new(record) }));
     }
+}
+
+/// Leaves the end of a long queue in the replica with this id. `None` if the session has no such end, or needs all of it.
+pub(super) fn leave_tail(head: &mut SessionHead, id: u64) -> Option<()> {
+    let record = head.record.as_mut().filter(|record| record.may_have_segments())?;
+    let (first, last) = head.tail.take()?.into_inner();
+    let bytes: u64 = head.queue.iter().map(|waiting| u64::from(waiting.size)).sum();
+    let average_size = u32::try_from(bytes / head.queue.len().max(1) as u64).unwrap_or(u32::MAX);
+    record.details.add_segment(Segment { id, replica_sid: Some(head.sid.0), first, last, average_size });
+    record.next_seq = record.next_seq.max(last.saturating_add(1));
+    Some(())
+}
+
+pub(super) fn count_in_segments(head: &SessionHead) -> u64 {
+    head.record.iter().flat_map(|record| &record.details.segments).map(|it| it.last - it.first + 1).sum()
 }
 
 /// Converts a time of the replica to this node's wall clock.

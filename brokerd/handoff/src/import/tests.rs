@@ -115,7 +115,8 @@ async fn failed_node() -> (TempDir, Sessions) {
 }
 
 async fn import(own: &Store, held: &Arc<dyn ReplicaStore>, cluster: u64) -> Result<Vec<SessionHead>, StoreError> {
-    let ((mut transfer, mut planner), mut imported) = (Transfer::begin(own, held, cluster, STORE).await?, Vec::new());
+    let ((mut transfer, mut planner), mut imported) =
+        (Transfer::begin(own, held, cluster, STORE, false).await?, Vec::new());
     transfer.copy_bodies().await?;
     let mut heads = held.sessions(None, PAGE_SESSIONS)?.items;
     heads.retain_mut(|head| planner.prepare(head));

@@ -2,12 +2,13 @@
 //! replica releases the messages that the local store has, and the next transfer continues an interrupted one.
 //! docs/contributing/decisions/0053-a-replica-import-moves-messages-if-space-is-short.md
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mqtt::{Qos, Tags};
 use store::{
-    Batch, Body, Claim, Commit, Entry, MovedMessages, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Survives,
+    Batch, Body, Claim, Commit, Entry, MovedMessages, Op, ReplicaStore, SessionHead, Sid, Store, StoreError, Stored,
+    Survives,
 };
 use tokio::time::{Instant, sleep};
 
@@ -68,6 +69,8 @@ pub(super) struct Transfer<'a> {
     /// deleted before their queues arrive. It also proves that this store is the target of the moved messages.
     anchor: (Sid, u64),
     is_moving: bool,
+    /// Whether the ends of long queues stay in the replica, which then releases nothing.
+    leaves_tails: bool,
     /// What the local store has committed, and how many bytes of that the replica still has.
     copied: MovedMessages,
     unreleased: usize,
@@ -79,6 +82,7 @@ impl<'a> Transfer<'a> {
         replica: &'a Arc<dyn ReplicaStore>,
         cluster: u64,
         store: u64,
+        may_leave_tails: bool,
     ) -> Result<(Self, Planner), StoreError> {
         let (clock_offset, is_short) =
             read_replica(replica, |held| Ok((held.seal()?, held.is_short_of_space()))).await?;
@@ -106,7 +110,12 @@ impl<'a> Transfer<'a> {
         let last_source = if is_stale { Sid::default() } else { copied.entry.0 };
         let is_moving = moved.is_some() || is_short && own.caps().survives != Survives::Nothing;
         let planner = Planner { mark: import_owner_name(cluster, store), clock_offset, resumed, last_source };
-        Ok((Self { own, replica, clock_offset, anchor, is_moving, copied, unreleased: 0 }, planner))
+        let leaves_tails = may_leave_tails && !is_moving;
+        Ok((Self { own, replica, clock_offset, anchor, is_moving, leaves_tails, copied, unreleased: 0 }, planner))
+    }
+
+    pub(super) const fn leaves_tails(&self) -> bool {
+        self.leaves_tails
     }
 
     pub(super) const fn local_time(&self, at: u64) -> u64 {
@@ -115,6 +124,9 @@ impl<'a> Transfer<'a> {
 
     /// Copies the shared messages. Call this before [`Self::copy_sessions`].
     pub(super) async fn copy_bodies(&mut self) -> Result<(), StoreError> {
+        if self.leaves_tails {
+            return Ok(()); // most of them may belong to the tails
+        }
         let replica = self.replica;
         let read_page = |after| read_replica(replica, move |held| held.bodies(after, WRITE_BYTES / 2));
         let mut page = read_page(self.copied.body).await?;
@@ -146,8 +158,25 @@ impl<'a> Transfer<'a> {
     ) -> Result<(), StoreError> {
         // The replica shows no packet id for a released message. A record marks a session as complete.
         self.write(states).await?;
-        self.copy_queues(&targets).await?;
+        if self.leaves_tails {
+            self.copy_heads(targets).await?
+        } else {
+            self.copy_queues(&targets).await?
+        }
         self.write(records).await
+    }
+
+    /// Like [`Self::copy_queues`], but skips from the listed entries of each queue to the next queue.
+    async fn copy_heads(&mut self, targets: BTreeMap<Sid, QueueTarget>) -> Result<(), StoreError> {
+        let (replica, clock_offset) = (self.replica, self.clock_offset);
+        let read_page = |mut targets| {
+            read_replica(replica, move |held| Ok((read_heads(held, &mut targets, clock_offset)?, targets)))
+        };
+        let (mut ops, mut targets) = read_page(targets).await?;
+        while !ops.is_empty() {
+            (ops, targets) = self.write_messages(ops, self.copied, read_page(targets)).await?;
+        }
+        Ok(())
     }
 
     async fn copy_queues(&mut self, targets: &BTreeMap<Sid, QueueTarget>) -> Result<(), StoreError> {
@@ -206,7 +235,7 @@ impl<'a> Transfer<'a> {
         let deadline = Instant::now() + timeouts::DISK_SPACE_TIMEOUT;
         while ops.iter().any(Op::grows) && Instant::now() < deadline {
             match commit(self.own, ops.clone()).await {
-                Err(StoreError::Full) => self.is_moving = true,
+                Err(StoreError::Full) if !self.leaves_tails => self.is_moving = true,
                 result => return result,
             }
             if self.unreleased > 0 || self.replica.moved().is_some() {
@@ -240,6 +269,38 @@ impl<'a> Transfer<'a> {
         ops.push(Op::Ack { sid: self.anchor.0, epoch: ANCHOR_EPOCH, seq: 0 }); // no entry has this number
         self.write(ops).await
     }
+}
+
+/// The changes of one commit, which copy the next entries of these queues. Empty at the end.
+fn read_heads(
+    held: &dyn ReplicaStore,
+    targets: &mut BTreeMap<Sid, QueueTarget>,
+    clock_offset: i64,
+) -> Result<Vec<Op>, StoreError> {
+    let (mut ops, mut bytes, mut bodies) = (Vec::new(), 0, BTreeSet::new());
+    while ops.len() < WRITE_OPS
+        && bytes < WRITE_BYTES
+        && let Some(mut next) = targets.first_entry()
+    {
+        let QueueTarget { sid, epoch, after, last, count } = *next.get();
+        let page = held.fetch(*next.key(), after, count.min(WRITE_OPS), WRITE_BYTES - bytes)?;
+        next.get_mut().after = page.last().map_or(last, |stored| stored.seq);
+        if next.get().after >= last {
+            next.remove();
+        }
+        for Stored { seq, mut entry, message } in page.into_iter().filter(|stored| stored.seq <= last) {
+            let first = ops.len();
+            if let Body::Shared(id, _) = entry.body
+                && bodies.insert(id)
+            {
+                ops.push(Op::PutMessage(id, message));
+            }
+            entry.expires_at = entry.expires_at.map(|at| local_time(at, clock_offset));
+            ops.push(Op::Enqueue { sid, epoch, seq, entry });
+            bytes += ops[first..].iter().map(Op::size).sum::<usize>();
+        }
+    }
+    Ok(ops)
 }
 
 /// Returns when the local store has all changes. The import thus queues one batch at a time, which slows no publisher.

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use brokerd_admin::history::SearchError;
-use proto::admin::{QueryHistory, QueryHistorySearch, QueryRecorded};
+use proto::admin::{QueryHistory, QueryHistoryGap, QueryHistorySearch, QueryRecorded, QueryReplay};
 use serde_json::{Value, json};
 use sparkplug::RecordedBirths;
 
@@ -13,6 +13,7 @@ use crate::call::{Call, excerpt};
 use crate::node::Node;
 
 pub(super) const PARAMETERS: &[&str] = &["topic", "since", "until", "clientid", "history", "order", "limit", "cursor"];
+pub(super) const REPLAY_PARAMETERS: &[&str] = &["topic", "since", "until", "history", "to", "dry_run", "cursor"];
 const LIMIT_HINT: &str = "a number from 1 to 1000";
 
 fn history(history: &QueryHistory) -> Value {
@@ -51,11 +52,7 @@ pub(super) async fn list(node: &Node, _: &Call) -> Result<Answer, ApiError> {
 
 pub(super) async fn search(node: &Node, call: &Call) -> Result<Answer, ApiError> {
     let histories = node.asker.histories().ok_or_else(ApiError::unsupported_answer)?;
-    let page = histories.search(&parse_search(call)?).await.map_err(|error| match error {
-        SearchError::Invalid(why) => ApiError::bad_param(why),
-        SearchError::NoHistory(why) => ApiError::not_found("NO_HISTORY", why),
-        other => ApiError::unavailable("HISTORY_UNAVAILABLE", other.to_string()),
-    })?;
+    let page = histories.search(&parse_search(call)?).await.map_err(to_api_error)?;
     let births = RecordedBirths::parse(&page.births);
     Ok(answer::ok(&json!({
         "data": Vec::from_iter(page.rows.iter().map(|row| message(row, &births))),
@@ -64,6 +61,40 @@ pub(super) async fn search(node: &Node, call: &Call) -> Result<Answer, ApiError>
         "unreadable": page.unreadable,
         "histories": Vec::from_iter(page.histories.iter().map(history)),
     })))
+}
+
+pub(super) async fn replay(node: &Node, call: &Call) -> Result<Answer, ApiError> {
+    let histories = node.asker.histories().ok_or_else(ApiError::unsupported_answer)?;
+    let QueryHistorySearch { filter, since, until, history, cursor, .. } = parse_search(call)?;
+    let to =
+        call.param("to")?.ok_or_else(|| ApiError::bad_param("`to` is missing: name a client, a group or a bridge"))?;
+    let dry_run = match call.param("dry_run")? {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(ApiError::bad_param("`dry_run` must be `true` or `false`")),
+    };
+    let replay = QueryReplay { filter, since, until, history, to: to.to_owned(), dry_run, cursor };
+    let done = histories.replay(&replay).await.map_err(to_api_error)?;
+    let gap = |it: &QueryHistoryGap| json!({ "history": it.history, "since": Timestamp(it.since), "until": Timestamp(it.until), "only_qos0": it.only_qos0 });
+    Ok(answer::ok(&json!({
+        "to": done.to,
+        "sent": done.sent,
+        "skipped": done.skipped,
+        "unreadable": done.unreadable,
+        "remaining": done.remaining,
+        "next": Some(&done.next).filter(|next| !next.is_empty()),
+        "gaps": Vec::from_iter(done.gaps.iter().map(gap)),
+    })))
+}
+
+fn to_api_error(error: SearchError) -> ApiError {
+    match error {
+        SearchError::Invalid(why) => ApiError::bad_param(why),
+        SearchError::NoHistory(why) => ApiError::not_found("NO_HISTORY", why),
+        SearchError::NoReceiver(why) => ApiError::not_found("NO_RECEIVER", why),
+        SearchError::ReceiverUnavailable(..) => ApiError::unavailable("RECEIVER_UNAVAILABLE", error.to_string()),
+        SearchError::Unavailable(..) => ApiError::unavailable("HISTORY_UNAVAILABLE", error.to_string()),
+    }
 }
 
 fn parse_search(call: &Call) -> Result<QueryHistorySearch, ApiError> {

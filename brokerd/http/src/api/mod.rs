@@ -124,6 +124,7 @@ routes! {
     PUT    "/message_histories/{}"              ConfSet            CHANGE_PARAMS          => sections::put::<HISTORIES>;
     DELETE "/message_histories/{}"              HistoriesDelete    CHANGE_PARAMS          => sections::delete::<HISTORIES>;
     GET    "/message_history"                   SearchHistory      message_history::PARAMETERS => message_history::search;
+    POST   "/message_history/replay"            HistoryReplay      message_history::REPLAY_PARAMETERS => message_history::replay;
     GET    "/topic_samples"                     ReadPayloads       &["watch", "topic", "end"] => topic_tree::samples;
 
     POST   "/publish"                           Publish            &[]                    => publish::publish_single;

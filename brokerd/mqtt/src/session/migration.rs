@@ -41,7 +41,14 @@ impl Session {
     /// messages, and ends once it has `bytes` bytes, or before [`Self::uncounted_after`].
     #[must_use]
     pub fn page(&self, after: u64, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
-        self.outbound.page(after, most, bytes)
+        self.outbound.page(after, self.outbound.queue.unread_runs().next().map(|run| run.seq), most, bytes)
+    }
+
+    /// Like [`Self::page`], but leaves out the segments, which stay where they are. It ends before
+    /// [`Self::own_uncounted_after`].
+    #[must_use]
+    pub fn own_page(&self, after: u64, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
+        self.outbound.page(after, self.outbound.queue.first_uncounted().map(|run| run.seq), most, bytes)
     }
 
     /// Appends a message. Call this in the order of the sequence numbers, for a session without a connection.
@@ -71,11 +78,10 @@ impl Outbound {
         places.for_each(|place| place.seq = 0);
     }
 
-    fn page(&self, after: u64, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
-        let uncounted = self.queue.uncounted_from();
+    fn page(&self, after: u64, uncounted: Option<u64>, most: usize, bytes: usize) -> (Vec<Moving>, bool) {
         let is_listed = |seq| seq > after && uncounted.is_none_or(|from| seq < from);
         let in_flight = self.in_flight.iter().filter(|one| is_listed(one.entry.seq));
-        let mut page = self.queue.after_seq(after, most.saturating_add(1));
+        let mut page = self.queue.between(after, uncounted.unwrap_or(u64::MAX), most.saturating_add(1));
         page.extend(in_flight.flat_map(|one| one.entry.messages(one.stage())));
         page.sort_unstable_by_key(|(meta, _)| meta.seq);
         let mut size = 0;

@@ -23,12 +23,29 @@ pub enum Recount {
     Uncounted(u64, u64),
     /// Some have expired, from this number on.
     Expired(u64),
+    /// A segment begins with this number. The caller must read it for [`Session::take_over`] instead.
+    Segment(u64),
+}
+
+impl Recount {
+    fn of(run: &Entry) -> Self {
+        if run.is_uncounted() { Self::Uncounted(run.seq, run.last_seq()) } else { Self::Segment(run.seq) }
+    }
 }
 
 impl QueueLimits {
     /// A dropped message counts with the average size of its run. Small runs keep that error far below the limit.
     pub(super) fn run_bytes(&self) -> usize {
         (self.bytes / 16).min(PAGE_BYTES)
+    }
+
+    /// Whether a queue of this length and size is read page by page.
+    pub(super) const fn is_long(&self, messages: usize, bytes: usize) -> bool {
+        self.exceeds(SHORT_QUEUE_PAGES, messages, bytes)
+    }
+
+    const fn exceeds(&self, pages: usize, messages: usize, bytes: usize) -> bool {
+        self.page > 0 && (messages > pages * self.page || bytes > pages * PAGE_BYTES)
     }
 }
 
@@ -47,7 +64,7 @@ impl Session {
     /// False while the length and the size of the queue are estimates.
     #[must_use]
     pub fn is_counted(&self) -> bool {
-        self.outbound.queue.uncounted_from().is_none()
+        self.outbound.queue.unread_runs().next().is_none()
     }
 
     /// What the queue costs in memory and in a scan. An entry can stand for a thousand stored messages.
@@ -59,7 +76,10 @@ impl Session {
     /// Whether the client can connect before the bodies are loaded, and get them page by page.
     #[must_use]
     pub fn is_deep(&self, limits: &SessionLimits) -> bool {
-        !self.outbound.queue.has_ranked() && self.outbound.exceeds(SHORT_QUEUE_PAGES, &limits.queue)
+        let queue = &self.outbound.queue;
+        // A client must get in while no node can read a segment.
+        let has_segments = limits.queue.page > 0 && self.segments().next().is_some();
+        !queue.has_ranked() && (has_segments || limits.queue.is_long(queue.len(), queue.bytes()))
     }
 
     /// Drops the bodies that the store has. Only for a session without a connection.
@@ -135,13 +155,23 @@ impl Session {
     pub fn next_recount(&self, now: Time) -> Option<Recount> {
         let is_due = |entry: &&Entry| entry.run.is_some() && entry.expires_at.is_some_and(|at| at <= now);
         let expired = || self.outbound.queue.unranked().iter().find(is_due).map(|run| Recount::Expired(run.seq));
-        self.outbound.uncounted().or_else(expired)
+        // A replica is the only copy of its messages.
+        let in_replica = || self.segments().find(|it| it.replica_sid.is_some()).map(|it| Recount::Segment(it.first));
+        self.outbound.queue.first_uncounted().map(Recount::of).or_else(in_replica).or_else(expired)
     }
 
     /// What must be counted before the messages after this number can be listed or removed.
     #[must_use]
     pub fn uncounted_after(&self, seq: u64) -> Option<Recount> {
-        self.outbound.uncounted().filter(|_| self.outbound.queue.after_seq(seq, 1).is_empty())
+        let queue = &self.outbound.queue;
+        queue.unread_runs().next().filter(|_| queue.after_seq(seq, 1).is_empty()).map(Recount::of)
+    }
+
+    /// Like [`Self::uncounted_after`], for [`Self::own_page`].
+    #[must_use]
+    pub fn own_uncounted_after(&self, seq: u64) -> Option<Recount> {
+        let queue = &self.outbound.queue;
+        queue.first_uncounted().filter(|run| queue.between(seq, run.seq, 1).is_empty()).map(Recount::of)
     }
 
     /// Restores bodies. `page` is sorted, and has all that the store has with these numbers. Returns how many messages the store
@@ -190,13 +220,9 @@ impl Session {
 }
 
 impl Outbound {
-    fn exceeds(&self, pages: usize, limits: &QueueLimits) -> bool {
-        limits.page > 0 && (self.queue.len() > pages * limits.page || self.queue.bytes() > pages * PAGE_BYTES)
-    }
-
     /// Whether only the store gets the body of a new message, although the client is connected.
     pub(super) fn is_too_long_for_memory(&self, limits: &QueueLimits) -> bool {
-        self.exceeds(2 * SHORT_QUEUE_PAGES, limits)
+        limits.exceeds(2 * SHORT_QUEUE_PAGES, self.queue.len(), self.queue.bytes())
     }
 
     /// Looks only at the next message, and at the one a page ahead, because each acknowledgement asks.
@@ -205,11 +231,6 @@ impl Outbound {
         let ahead = list.get(limits.page.saturating_sub(1)).or_else(|| list.back());
         list.front().into_iter().chain(ahead).any(|entry| entry.body.is_none())
             || usize::from(self.sent) < self.in_flight.len()
-    }
-
-    fn uncounted(&self) -> Option<Recount> {
-        let (first, list) = (self.queue.uncounted_from()?, self.queue.unranked());
-        Some(Recount::Uncounted(first, list.get(list.partition_point(|entry| entry.seq < first))?.last_seq()))
     }
 
     fn first_without_body_after(&self, after: u64) -> Option<u64> {

@@ -48,8 +48,8 @@ pub(super) struct Queue {
     bytes: usize,
     /// The messages in runs, without the first one of each.
     folded: usize,
-    /// The first number of the uncounted run. It is only ever read from its front.
-    uncounted_from: Option<u64>,
+    /// The first numbers of the uncounted runs and the segments, in order. They are only ever read from their fronts.
+    unread: Vec<u64>,
     /// No message is larger than this.
     max_size: usize,
     /// Whether a message has exactly that size.
@@ -73,7 +73,7 @@ impl EmptyValue for Queue {
         ranked: None,
         bytes: 0,
         folded: 0,
-        uncounted_from: None,
+        unread: Vec::new(),
         max_size: 0,
         is_max_exact: false,
         has_had_expiry: false,
@@ -118,8 +118,13 @@ impl Queue {
         self.bytes
     }
 
-    pub(super) const fn uncounted_from(&self) -> Option<u64> {
-        self.uncounted_from
+    /// The uncounted runs and the segments, in order.
+    pub(super) fn unread_runs(&self) -> impl Iterator<Item = &Entry> {
+        self.unread.iter().filter_map(|seq| self.unranked.get(self.unranked.partition_point(|entry| entry.seq < *seq)))
+    }
+
+    pub(super) fn first_uncounted(&self) -> Option<&Entry> {
+        self.unread_runs().find(|run| run.is_uncounted())
     }
 
     /// A history sets the expiry of its messages later.
@@ -145,8 +150,8 @@ impl Queue {
         }
         if entry.run.is_some() {
             self.folded += entry.count() - 1;
-            if entry.is_uncounted() {
-                self.uncounted_from = Some(entry.seq);
+            if entry.is_unread() {
+                self.unread.insert(self.unread.partition_point(|seq| *seq < entry.seq), entry.seq);
             }
         } else if entry.size >= self.max_size {
             (self.max_size, self.is_max_exact) = (entry.size, true);
@@ -162,7 +167,7 @@ impl Queue {
         self.is_max_exact &= entry.size < self.max_size;
         if entry.run.is_some() {
             self.folded -= entry.count() - 1;
-            self.uncounted_from.take_if(|from| *from == entry.seq);
+            self.unread.retain(|seq| *seq != entry.seq);
         }
     }
 
@@ -305,7 +310,7 @@ impl Queue {
             let at = self.unranked.partition_point(|entry| entry.seq <= seq);
             taken.extend(at.checked_sub(1).and_then(|at| self.take_member(at, seq)));
         }
-        let is_single = |entry: &Entry| entry.count() == 1 && !entry.is_uncounted();
+        let is_single = |entry: &Entry| entry.count() == 1 && !entry.is_unread();
         taken.extend(self.extract(|entry| seqs.binary_search(&entry.seq).is_ok() && is_single(entry)));
         taken
     }
@@ -367,9 +372,13 @@ impl Queue {
         lists.map(move |list| list.range(list.partition_point(|place| place.last_seq() <= seq)..))
     }
 
-    /// Up to `most` messages after a sequence number, in order. They end where the uncounted ones begin.
+    /// Up to `most` messages after a sequence number, in order. They end before the first of [`Self::unread_runs`].
     pub(super) fn after_seq(&self, seq: u64, most: usize) -> Vec<(MessageMeta, Option<&Delivery>)> {
-        let end = self.uncounted_from.unwrap_or(u64::MAX);
+        self.between(seq, self.unread.first().copied().unwrap_or(u64::MAX), most)
+    }
+
+    /// Up to `most` known messages between two sequence numbers, in order.
+    pub(super) fn between(&self, seq: u64, end: u64, most: usize) -> Vec<(MessageMeta, Option<&Delivery>)> {
         let mut found = Vec::new();
         for list in self.lists_after(seq) {
             let messages = list.take_while(|place| place.seq < end).flat_map(|place| place.messages(Stage::Queued));
@@ -439,6 +448,10 @@ impl Queue {
             None => match self.unranked.front()? {
                 first if first.run.is_none() => &mut self.unranked,
                 first if first.is_uncounted() => return None,
+                first if first.segment().is_some() => {
+                    self.split_at(first.seq.saturating_add(1));
+                    &mut self.unranked
+                }
                 first if first.count() > 1 => return self.take_member(0, first.seq),
                 _ => &mut self.unranked,
             },

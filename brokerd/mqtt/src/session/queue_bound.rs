@@ -162,7 +162,7 @@ impl Room<'_> {
     fn make(&mut self, max_qos: Qos, fits: impl Fn(&mut Queue) -> bool) -> bool {
         let Self { queue, delivery, limits, now, out } = self;
         // An estimate is no reason to drop a message.
-        if fits(queue) || queue.uncounted_from().is_some() {
+        if fits(queue) || queue.first_uncounted().is_some() {
             return true;
         }
         while let Some(expired) = (!fits(queue)).then(|| queue.pop_expired(*now)).flatten() {

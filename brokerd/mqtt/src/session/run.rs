@@ -3,6 +3,7 @@
 
 use std::ops::RangeInclusive;
 
+use super::Segment;
 use super::entry::Entry;
 use crate::{Qos, Time};
 
@@ -19,6 +20,8 @@ pub(super) enum Run {
     Uncounted {
         last: u64,
     },
+    /// Each of its numbers counts as a message.
+    Segment(Segment),
 }
 
 #[derive(Clone, Debug)]
@@ -83,12 +86,19 @@ impl Entry {
         matches!(self.run.as_deref(), Some(Run::Uncounted { .. }))
     }
 
+    /// Whether it is unknown which of its numbers have a message.
+    pub(super) fn is_unread(&self) -> bool {
+        matches!(self.run.as_deref(), Some(Run::Uncounted { .. } | Run::Segment(_)))
+    }
+
     /// The number of its messages.
     pub(super) fn count(&self) -> usize {
         match self.run.as_deref() {
             None => 1,
             Some(Run::Counted(members)) => members.count(),
-            Some(Run::Uncounted { last }) => (last - self.seq).min(u32::MAX.into()) as usize + 1,
+            Some(Run::Uncounted { last } | Run::Segment(Segment { last, .. })) => {
+                (last - self.seq).min(u32::MAX.into()) as usize + 1
+            }
         }
     }
 
@@ -96,7 +106,7 @@ impl Entry {
         match self.run.as_deref() {
             None => self.seq,
             Some(Run::Counted(members)) => members.last(),
-            Some(Run::Uncounted { last }) => *last,
+            Some(Run::Uncounted { last } | Run::Segment(Segment { last, .. })) => *last,
         }
     }
 
@@ -104,7 +114,7 @@ impl Entry {
     pub(super) fn seqs(&self) -> impl Iterator<Item = u64> {
         let members = match self.run.as_deref() {
             Some(Run::Counted(members)) => Some(members),
-            Some(Run::Uncounted { .. }) | None => None,
+            Some(Run::Uncounted { .. } | Run::Segment(_)) | None => None,
         };
         self.run.is_none().then_some(self.seq).into_iter().chain(members.into_iter().flat_map(Members::iter))
     }
@@ -114,7 +124,7 @@ impl Entry {
         match self.run.as_deref() {
             None => self.expires_at,
             Some(Run::Counted(members)) => members.last_expiry.filter(|_| !members.has_lasting),
-            Some(Run::Uncounted { .. }) => None,
+            Some(Run::Uncounted { .. } | Run::Segment(_)) => None,
         }
     }
 
@@ -139,7 +149,7 @@ impl Entry {
         let base = match self.run.as_deref() {
             None => self.seq,
             Some(Run::Counted(members)) => members.base,
-            Some(Run::Uncounted { .. }) => return false,
+            Some(Run::Uncounted { .. } | Run::Segment(_)) => return false,
         };
         let is_near = next.seq.checked_sub(base).is_some_and(|distance| (1..SPAN).contains(&distance));
         let are_stored = self.body.is_none() && next.body.is_none() && next.run.is_none();
@@ -182,6 +192,10 @@ impl Entry {
                 let rest = Self::uncounted(&(seq..=*last), average);
                 *self = Self::uncounted(&(self.seq..=seq - 1), average);
                 return Some(rest);
+            }
+            &mut Run::Segment(whole) => {
+                *self = Self::in_segment(Segment { last: seq - 1, ..whole });
+                return Some(Self::in_segment(Segment { first: seq, ..whole }));
             }
         };
         let mut rest = members.clone();

@@ -8,16 +8,17 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mqtt::MessageId;
+use mqtt::session::Segment;
 
 use super::frame::{DeliveryStage, Frame, MAGIC, with_message};
 use super::source::Source;
 use super::{ArchiveError, Contents, Head};
-use crate::ReplicaStore;
 use crate::backend::SessionHead;
 use crate::error::StoreError;
 use crate::format::{Reader, decode_id, encode_id, put_bytes, put_varint};
 use crate::front::{ArrivalPos, Store};
 use crate::record::Sid;
+use crate::{ReplicaStore, SegmentPage, SegmentReader};
 
 /// The target size of a chunk. The last record may exceed it.
 const CHUNK_SIZE: usize = 256 << 10;
@@ -67,10 +68,14 @@ struct QueuePosition {
     /// As of the first reading. The rest of a long queue needs no further look at its session.
     last_in_flight: u64,
     last: u64,
+    /// Whether parts of the queue must be read from segments.
+    has_segments: bool,
 }
 
 struct Export<'a> {
     source: Source<'a>,
+    /// With a reader, each session gets the messages of its segments. Otherwise, it keeps its references to them.
+    segments: Option<&'a dyn SegmentReader>,
     out: Vec<u8>,
     contents: Contents,
     /// The session whose queue is being written, if it was read for this chunk.
@@ -97,7 +102,20 @@ pub struct PartRequest {
 /// # Errors
 /// The store failed, or the cursor is invalid.
 pub async fn export(store: &Store, wanted: &PartRequest, cursor: &[u8]) -> Result<ExportChunk, ArchiveError> {
-    let mut export = Export::new(Source::Store(store));
+    export_with_segments(store, None, wanted, cursor).await
+}
+
+/// Like [`export`], for a member of a cluster.
+///
+/// # Errors
+/// The store failed, a segment is unreadable, or the cursor is invalid.
+pub async fn export_with_segments(
+    store: &Store,
+    segments: Option<&dyn SegmentReader>,
+    wanted: &PartRequest,
+    cursor: &[u8],
+) -> Result<ExportChunk, ArchiveError> {
+    let mut export = Export { segments, ..Export::new(Source::Store(store)) };
     let (mut place, mut mark) = (ExportPosition::Delayed(None), Vec::new());
     if cursor.is_empty() {
         let seen = store.arrivals.position();
@@ -167,6 +185,7 @@ impl<'a> Export<'a> {
     fn new(source: Source<'a>) -> Self {
         Self {
             source,
+            segments: None,
             out: Vec::new(),
             contents: Contents::default(),
             session: None,
@@ -240,15 +259,21 @@ impl<'a> Export<'a> {
     }
 
     fn begin_session(&mut self, mut head: SessionHead, then: NextSession) -> ExportPosition {
-        let Some(record) = head.record.take() else { return ExportPosition::Session(then) }; // the session was never confirmed to a client
+        let Some(mut record) = head.record.take() else { return ExportPosition::Session(then) }; // the session was never confirmed to a client
+        if self.segments.is_some() && crate::segment_id(&record.client_id).is_some() {
+            return ExportPosition::Session(then);
+        }
+        let last_in_segment =
+            self.segments.and_then(|_| std::mem::take(&mut record.details.segments).pop()).map(|it| it.last);
         let (epoch, received) = (head.epoch, std::mem::take(&mut head.received));
         Frame::Session { epoch, received, record: Box::new(record) }.encode(&mut self.out);
         self.contents.sessions += 1;
-        if head.queue.is_empty() {
+        if head.queue.is_empty() && last_in_segment.is_none() {
             return ExportPosition::Session(then);
         }
         let last_in_flight = head.queue.iter().rfind(|waiting| waiting.packet_id.is_some()).map_or(0, |last| last.seq);
-        let queue = QueuePosition { sid: head.sid, after: 0, last_in_flight, last: head.last_seq() };
+        let (last, has_segments) = (head.last_seq().max(last_in_segment.unwrap_or(0)), last_in_segment.is_some());
+        let queue = QueuePosition { sid: head.sid, after: 0, last_in_flight, last, has_segments };
         self.session = Some(head);
         ExportPosition::Queue(queue, then)
     }
@@ -260,16 +285,36 @@ impl<'a> Export<'a> {
         Ok(page.items.into_iter().next().filter(|head| head.sid == sid))
     }
 
+    /// What the session's segments have directly after the position. Read the session's own rows afterwards: a segment deletes
+    /// only messages that the session has taken over.
+    async fn read_segment(&mut self, queue: QueuePosition) -> Result<SegmentPage, StoreError> {
+        let none_up_to = |up_to| Ok(SegmentPage { messages: Vec::new(), up_to });
+        let Some((reader, store)) = self.segments.zip(self.source.store()).filter(|_| queue.has_segments) else {
+            return none_up_to(queue.last);
+        };
+        self.reads += 1;
+        let mut heads = store.scan_sessions(queue.sid.0.checked_sub(1).map(Sid), 1, false).await?.items;
+        let record = heads.pop().filter(|head| head.sid == queue.sid).and_then(|head| head.record);
+        match record.into_iter().flat_map(|record| record.details.segments).find(|it| it.last > queue.after) {
+            None => none_up_to(queue.last),
+            Some(segment) if segment.first > queue.after + 1 => none_up_to(segment.first - 1),
+            Some(segment) => reader.read(Segment { first: queue.after + 1, ..segment }).await,
+        }
+    }
+
     async fn write_queue(&mut self, queue: QueuePosition, then: NextSession) -> Result<ExportPosition, StoreError> {
-        let QueuePosition { sid, after, last_in_flight, last } = queue;
+        let QueuePosition { sid, after, last_in_flight, last, .. } = queue;
         if after < last_in_flight && self.session.as_ref().is_none_or(|head| head.sid != sid) {
             let Some(head) = self.read_session(sid).await? else { return Ok(ExportPosition::Session(then)) }; // it ended or moved
             self.session = Some(head);
         }
         self.reads += 1;
+        let distant = self.read_segment(queue).await?;
         let stored = self.source.fetch(sid, after, QUEUE_PAGE, CHUNK_SIZE).await?;
-        let up_to = stored.last().map_or(last, |read| read.seq.min(last));
-        let stored = stored.into_iter().filter(|stored| stored.seq <= up_to);
+        let up_to = stored.last().map_or(last, |read| read.seq.min(last)).min(distant.up_to);
+        // A segment also has messages at QoS 0, which no store keeps.
+        let distant = distant.messages.into_iter().filter(|stored| stored.entry.qos != mqtt::Qos::AtMostOnce);
+        let stored = distant.chain(stored).filter(|stored| stored.seq <= up_to);
         let mut page: BTreeMap<u64, _> =
             stored.map(|stored| (stored.seq, (DeliveryStage::Queued, Some(stored)))).collect();
         let listed = self.session.as_ref().filter(|head| head.sid == sid).map_or(&[][..], |head| &head.queue);
@@ -338,8 +383,8 @@ fn encode_cursor(place: &ExportPosition, contents: Contents) -> Vec<u8> {
             out.push(1);
             put_next_session(&mut out, *next);
         }
-        ExportPosition::Queue(QueuePosition { sid, after, last_in_flight, last }, then) => {
-            out.push(2);
+        ExportPosition::Queue(QueuePosition { sid, after, last_in_flight, last, has_segments }, then) => {
+            out.push(if *has_segments { 5 } else { 2 });
             [sid.0, *after, *last_in_flight, *last].into_iter().for_each(|number| put_varint(&mut out, number));
             put_next_session(&mut out, *then);
         }
@@ -384,10 +429,10 @@ fn decode_cursor(cursor: &[u8]) -> Option<(ExportPosition, Contents)> {
     let place = match reader.u8().ok()? {
         0 => ExportPosition::Delayed(decode_id(&mut reader).ok()),
         1 => ExportPosition::Session(decode_next_session(&mut reader)?),
-        2 => {
+        kind @ (2 | 5) => {
             let mut number = || reader.varint().ok();
-            let queue =
-                QueuePosition { sid: Sid(number()?), after: number()?, last_in_flight: number()?, last: number()? };
+            let (sid, after, last_in_flight, last) = (Sid(number()?), number()?, number()?, number()?);
+            let queue = QueuePosition { sid, after, last_in_flight, last, has_segments: kind == 5 };
             ExportPosition::Queue(queue, decode_next_session(&mut reader)?)
         }
         3 => ExportPosition::Retained(Some(reader.str().ok()?).filter(|topic| !topic.is_empty()).map(Into::into)),

@@ -20,7 +20,7 @@ mod tests;
 pub use apply::{Applied, apply, apply_except};
 pub use check::{Checked, check};
 pub use client_data::{ClientData, client_data};
-pub use export::{ExportChunk, PartRequest, export, export_delayed, export_replica};
+pub use export::{ExportChunk, PartRequest, export, export_delayed, export_replica, export_with_segments};
 pub use identities::{Identity, export_identities, identities};
 pub use moving_jobs::{export_jobs, outbox_rows};
 pub use skipped::{SkippedPart, SkippedSessions};

@@ -128,7 +128,7 @@ impl<E: Engine> Commit<'_, E> {
             }
             Op::SaveSession { sid, epoch, record } => {
                 self.raise_epoch(*sid, *epoch);
-                if record.is_placeholder() || crate::record::successor_id(&record.client_id).is_some() {
+                if record.may_have_new_name() {
                     self.rename(*sid, *epoch, &record.client_id)?;
                 }
                 self.put(Table::Sessions, &keys::tagged_key(SESSION, *sid), |out| format::encode_session(record, out));
@@ -293,6 +293,11 @@ impl<E: Engine> Commit<'_, E> {
 
     #[cold]
     fn rename(&mut self, sid: Sid, epoch: u64, client_id: &str) -> Result<(), StoreError> {
+        let owner = self.read(Table::Sessions, &keys::tagged_key(OWNER, sid));
+        let is_renamed = self.renamed.iter().any(|(renamed, _)| *renamed == sid);
+        if !is_renamed && owner.is_some_and(|row| read::decode_owner(&row).is_ok_and(|(.., id)| *id == *client_id)) {
+            return Ok(());
+        }
         let Some(node) = release_client_id(self.engine, &mut self.batch, sid)? else { return Ok(()) };
         self.index.clients.add(client_id);
         self.engine.put(&mut self.batch, Table::Sessions, &keys::client_key(client_id), &sid.0.to_be_bytes());

@@ -50,6 +50,8 @@ pub(crate) const BATCH: u8 = b'b';
 
 /// `u`: only in a replica. The messages that were moved to its importer.
 pub(crate) const MOVED_MESSAGES: u8 = b'u';
+/// Only in a replica whose import has left segments in it.
+pub(crate) const HAS_SEGMENTS: u8 = b't';
 /// `v`: replaces [`COMMITS`] in a replica with moved messages, which must not pass for a complete copy.
 pub(crate) const MOVED_COMMITS: u8 = b'v';
 /// `y`: the number of durable commits, if the store is replicated. Of two copies, the higher count is newer.

@@ -31,18 +31,26 @@ pub(super) struct Listing {
     each: usize,
     /// For the first sessions that need more.
     spare: usize,
+    /// An entry counts once more for each of these bytes.
+    bytes_per_entry: usize,
 }
 
 impl Listing {
-    pub(super) const WHOLE: Self = Self { each: usize::MAX, spare: 0 };
+    pub(super) const WHOLE: Self = Self { each: usize::MAX, spare: 0, bytes_per_entry: usize::MAX };
 
     pub(super) fn for_sessions(limit: usize) -> Self {
         // The queues of a simulation are short.
         if platform::simulation::is_active() {
-            Self { each: 4, spare: 0 }
+            Self { each: 4, ..Self::WHOLE }
         } else {
-            Self { each: 16, spare: limit.saturating_mul(64) }
+            Self { each: 16, spare: limit.saturating_mul(64), ..Self::WHOLE }
         }
+    }
+
+    /// An import copies the listed messages while the cluster waits.
+    pub(super) fn for_import(limit: usize) -> Self {
+        let listing = Self::for_sessions(limit);
+        Self { spare: listing.spare.min(limit), bytes_per_entry: 1024, ..listing }
     }
 }
 
@@ -78,9 +86,10 @@ impl<E: Engine> Embedded<E> {
                 let (sid, seq) = keys::parse_row(key);
                 let Some(waiting) = self.read_header(key, value) else { return ControlFlow::Continue(()) };
                 if last_sent.get(&sid).is_none_or(|last| seq > *last) {
-                    listed = (sid, if listed.0 == sid { listed.1 + 1 } else { 1 });
-                    if listed.1 > listing.each {
-                        let Some(spare) = listing.spare.checked_sub(1) else {
+                    let (is_first, cost) = (listed.0 != sid, 1 + waiting.size as usize / listing.bytes_per_entry);
+                    listed = (sid, if is_first { cost } else { listed.1 + cost });
+                    if listed.1 > listing.each && !is_first {
+                        let Some(spare) = listing.spare.checked_sub(cost) else {
                             unlisted = Some((sid, seq));
                             return ControlFlow::Break(());
                         };

@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use mqtt::PacketId;
-use mqtt::session::{EndCause, Granted};
+use mqtt::session::{EndCause, Granted, Segment};
 
 use super::session::{put_subscription, read_subscription};
 use super::{DecodeError, Reader, decode_id, encode_id, put_bytes, put_varint};
@@ -22,6 +22,7 @@ const TENANT: u8 = 9;
 const TIMES: u8 = 10;
 const DROPS: u8 = 11;
 const FULL_QUEUE: u8 = 12;
+const SEGMENT: u8 = 13;
 
 fn put(out: &mut Vec<u8>, tag: u8, numbers: &[u64]) {
     out.push(tag);
@@ -66,6 +67,9 @@ pub(super) fn write(details: &SessionDetails, out: &mut Vec<u8>) {
     if let Some(FullQueueTimes { full_since, waiting_since }) = details.full_queue {
         put(out, FULL_QUEUE, &[full_since, waiting_since]);
     }
+    for &Segment { id, replica_sid, first, last, average_size } in &details.segments {
+        put(out, SEGMENT, &[id, replica_sid.unwrap_or(0), first, last, average_size.into()]);
+    }
     out.push(END);
 }
 
@@ -103,6 +107,14 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<SessionDetails, DecodeErro
             FULL_QUEUE => {
                 details.full_queue =
                     Some(FullQueueTimes { full_since: reader.varint()?, waiting_since: reader.varint()? })
+            }
+            SEGMENT => {
+                let (id, replica_sid) = (reader.varint()?, Some(reader.varint()?).filter(|sid| *sid != 0));
+                let (first, last, average_size) = (reader.varint()?, reader.varint()?, reader.varint_u32()?);
+                if first == 0 || first > last {
+                    return Err(DecodeError::Malformed);
+                }
+                details.segments.push(Segment { id, replica_sid, first, last, average_size });
             }
             _ => return Err(DecodeError::Malformed),
         }

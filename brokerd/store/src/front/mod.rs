@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use platform::hash::HashSet;
 
+use crate::KeptReplicas;
 use crate::backend::{Backend, Caps, Claim, Claimed, Expired};
 use crate::embedded::replica::Outgoing;
 use crate::error::{State, StoreError};
@@ -97,6 +98,7 @@ pub struct Store {
     commit: Commit,
     committer: Option<std::thread::JoinHandle<()>>,
     pub(crate) arrivals: Arc<Arrivals>,
+    kept_replicas: KeptReplicas,
     /// Present if the backend may block the committer.
     _watchdog: Option<Watchdog>,
 }
@@ -127,14 +129,29 @@ impl Store {
         let committer = thread.spawn(move || runtime.block_on(committer.run())).map_err(failed)?;
         let reads = ReadExecutor::on_a_thread().map_err(failed)?;
         let watch = Watchdog::start(queue.clone()).map_err(failed)?;
-        let (commit, arrivals) = (settings.commit, Arc::default());
-        Ok(Self { queue, backend, reads, commit, committer: Some(committer), arrivals, _watchdog: Some(watch) })
+        let (commit, arrivals, kept_replicas) = (settings.commit, Arc::default(), KeptReplicas::default());
+        Ok(Self {
+            queue,
+            backend,
+            reads,
+            commit,
+            committer: Some(committer),
+            arrivals,
+            kept_replicas,
+            _watchdog: Some(watch),
+        })
     }
 
     /// Starts a store with an asynchronous backend on this runtime.
     #[must_use]
     pub fn remote(backend: Arc<dyn Backend>, settings: Settings, runtime: &tokio::runtime::Handle) -> Self {
         Self::on_runtime(Arc::new(Queue::new(settings)), backend, settings, runtime)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn kept_replicas(&self) -> &KeptReplicas {
+        &self.kept_replicas
     }
 
     fn on_runtime(
@@ -145,8 +162,8 @@ impl Store {
     ) -> Self {
         runtime.spawn(Committer::new(queue.clone(), backend.clone(), settings).run());
         let reads = ReadExecutor::Runtime(runtime.clone());
-        let (commit, arrivals) = (settings.commit, Arc::default());
-        Self { queue, backend, reads, commit, committer: None, arrivals, _watchdog: None }
+        let (commit, arrivals, kept_replicas) = (settings.commit, Arc::default(), KeptReplicas::default());
+        Self { queue, backend, reads, commit, committer: None, arrivals, kept_replicas, _watchdog: None }
     }
 
     #[must_use]

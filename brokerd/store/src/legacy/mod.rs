@@ -29,6 +29,12 @@ pub enum Form {
 }
 
 impl Form {
+    /// Whether a node that reads this form knows segments.
+    #[must_use]
+    pub const fn has_segments(self) -> bool {
+        matches!(self, Self::Typed)
+    }
+
     /// Nodes of 0.5.0 may share the database, and nothing tells a backend when the last of them has gone.
     #[cfg(any(feature = "redis", feature = "sql"))]
     pub(crate) const OF_DATABASES: Self = Self::Legacy;

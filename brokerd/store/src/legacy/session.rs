@@ -94,6 +94,7 @@ pub(super) fn upgrade(mut record: SessionRecord) -> SessionRecord {
         times: numbers("times").first_chunk().map(|numbers| to_times(*numbers, record.detached_at)),
         drops: to_drops(list("drops")).map(Box::new),
         full_queue: None,
+        segments: Vec::new(),
     };
     record
 }

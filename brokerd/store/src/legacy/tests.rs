@@ -145,6 +145,7 @@ fn all_details() -> SessionDetails {
         times: Some(SessionTimes { created_at: CREATED_AT, connected_at, disconnected_at, end_cause }),
         drops: Some(Box::new(drops)),
         full_queue: None,
+        segments: Vec::new(),
     }
 }
 

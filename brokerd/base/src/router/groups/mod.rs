@@ -374,6 +374,10 @@ impl Groups {
         self.with_group(text, |group| group.next_redistribution.store(at.0, Ordering::Relaxed));
     }
 
+    pub fn exists(&self, text: &str) -> bool {
+        self.with_group(text, |_| ()).is_some()
+    }
+
     /// The number of members here, and the peers with members.
     pub fn holders(&self, text: &str) -> (usize, PeerSet) {
         self.with_group(text, |group| (group.local.len(), group.peers())).unwrap_or_default()

@@ -46,6 +46,9 @@ pub(crate) fn check_connect(
     if store::successor_id(&client.client_id).is_some() {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a superseded session".to_owned()));
     }
+    if store::segment_id(&client.client_id).is_some() {
+        return Err((ReasonCode::NotAuthorized.into(), "the client id is that of a stored backlog".to_owned()));
+    }
     if *client.client_id == *RULE_CLIENT_ID {
         return Err((ReasonCode::NotAuthorized.into(), "the client id is that of rules".to_owned()));
     }

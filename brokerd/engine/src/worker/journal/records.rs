@@ -81,6 +81,7 @@ pub(crate) fn to_record(
             full_since: clock.to_wall(full.since),
             waiting_since: clock.to_wall(entry.session.waiting_since().unwrap_or(clock.now)),
         }),
+        segments: entry.session.segments().collect(),
         ..SessionDetails::default()
     };
     SessionRecord {

@@ -132,6 +132,8 @@ pub(crate) enum Task {
     /// The loop of a listener that accepts connections.
     Listen(Boxed<'static, ()>),
     Handshake(AcceptedSocket),
+    /// Answers with the page, if this node has the segment, and with the node's wall clock.
+    ReadSegment(proto::peer::SegmentRead, oneshot::Sender<Option<(Option<store::SegmentPage>, u64)>>),
     /// A connection whose session belongs to this worker.
     Attach(Box<ClientHandover>),
     /// Begins the history with this client id.

@@ -39,6 +39,10 @@ impl Clients for Workers {
 }
 
 impl LocalSessions for Workers {
+    fn answer_about_queue(&self, request: proto::peer::QueueRequest) -> Boxed<'_, Option<proto::peer::QueueAnswer>> {
+        Box::pin(self.answer_queue_request(request))
+    }
+
     fn superseded(&self, client_id: &Arc<str>, loss: Loss) -> Boxed<'_, ()> {
         if exclusive_filter(client_id).is_some() {
             if let Some(loser) = self.exclusives.supersede(client_id, loss.epoch) {

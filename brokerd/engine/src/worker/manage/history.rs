@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use brokerd_base::router::{ANY_HISTORY_FILTER, Matches, PeerSet};
+use brokerd_base::router::{ANY_HISTORY_FILTER, Matches, OnDelivered, PeerSet};
 use brokerd_base::time::Reading;
 use brokerd_config::History;
 use mqtt::message::SharedMessage;
@@ -19,6 +19,7 @@ use crate::worker::mailbox::command::Task;
 use crate::worker::sessions::message_history::{MARKER_PREFIX, SESSION_PREFIX};
 use crate::worker::sessions::table::SessionHandle;
 use crate::worker::shard::history::{HistoryStatus, LocalHistory, recorded_time};
+use crate::worker::shard::history_replay::{self, Replayed, ReplayedMessage};
 use crate::worker::shard::{Shard, observe};
 use crate::worker::workers::Workers;
 
@@ -26,7 +27,7 @@ const FETCH_BYTES: usize = 2 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    #[error("it is moving to another node")]
+    #[error("it is moving to another node, or being copied after a failover")]
     NotHere,
     #[error("its store fails: {0}")]
     Store(#[from] StoreError),
@@ -48,6 +49,7 @@ pub struct HistoryMessage {
     pub at: UnixMillis,
     /// `None` if the store has lost it, as on a full disk.
     pub message: Option<SharedMessage>,
+    pub receipt: Option<mqtt::Receipt>,
 }
 
 /// A handle to one history, whether or not this node has it.
@@ -99,6 +101,17 @@ impl Workers {
     /// Makes this node name the publishers for the histories of other nodes, whose sections it may lack.
     pub async fn follow_history_filters(&self, filters: Vec<String>) {
         self.call_all(move |shard| shard.follow_history_filters(filters.clone())).await;
+    }
+
+    /// Gives recorded messages to a session on this node, or to a group. Completes when the receivers have stored them.
+    pub async fn replay_history(&self, to: &str, messages: Vec<ReplayedMessage>, is_dry_run: bool) -> Replayed {
+        let (outcome_tx, outcome) = oneshot::channel();
+        let done =
+            (!is_dry_run && !messages.is_empty()).then(|| OnDelivered::patient(move |it| _ = outcome_tx.send(it)));
+        let (worker, to) = (self.worker_of(to), to.to_owned());
+        let step = move |shard: &mut Shard| history_replay::replay(shard, &to, messages, done.as_ref());
+        let replayed = self.call_paced(worker, step).await.unwrap_or(Replayed::NotNow);
+        if outcome.await.is_ok_and(|outcome| outcome.is_refusal()) { Replayed::Failed } else { replayed }
     }
 
     /// Commands for clients must leave such a session alone.
@@ -247,7 +260,8 @@ impl HistoryHandle<'_> {
         }
         let convert = |Recorded { seq, arrived_at, body, .. }| {
             let at = body.as_ref().map_or(clock.to_wall(arrived_at), |body| recorded_time(arrived_at, body, clock));
-            HistoryMessage { seq, at, message: body.map(|body| body.message) }
+            let receipt = body.as_ref().and_then(|body| body.tags.receipt());
+            HistoryMessage { seq, at, message: body.map(|body| body.message), receipt }
         };
         Ok(chunk.into_iter().map(convert).collect())
     }

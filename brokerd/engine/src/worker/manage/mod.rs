@@ -20,6 +20,7 @@ pub(crate) mod redirect_clients;
 pub(crate) mod restore;
 pub(crate) mod retained;
 pub(crate) mod review;
+mod segments;
 pub(crate) mod session_end;
 pub(crate) mod sparkplug_samples;
 pub(crate) mod subscribe;

@@ -25,6 +25,7 @@ pub(crate) mod queued_wills;
 pub(crate) mod refused_filters;
 pub(crate) mod route_plan;
 pub(crate) mod rule_runner;
+pub(crate) mod segments;
 pub(crate) mod sent_wills;
 pub(crate) mod session_eviction;
 pub(crate) mod sources;

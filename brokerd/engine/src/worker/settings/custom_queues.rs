@@ -88,6 +88,7 @@ impl CustomQueues {
             client_id.ends_with(DEAD_LETTERS)
                 || client_id.starts_with(SESSION_PREFIX)
                 || successor_id(client_id).is_some()
+                || store::segment_id(client_id).is_some()
         };
         let number = if identity.principal.is_bridge() && limits_itself() {
             1

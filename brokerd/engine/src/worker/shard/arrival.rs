@@ -226,6 +226,7 @@ impl Shard {
         if !entry.is_departing {
             self.set_member_offline(slot);
             self.arm_timer(slot);
+            self.recount_soon(slot);
         }
     }
 

@@ -300,7 +300,7 @@ fn deliver_unless_queued(
 // This runs once per delivery. Without forced inlining, the compiler sometimes emits a call, which adds 45 instructions
 // to the 600 per delivery of a fan-out.
 #[inline(always)]
-fn merge_subscriptions(
+pub(super) fn merge_subscriptions(
     delivery: &mut Delivery,
     of_session: &[Subscriber],
     entry: &Entry,
@@ -330,7 +330,7 @@ fn merge_subscriptions(
 
 /// Histories have the principal of bridges too.
 #[inline(never)]
-fn deliver_to_bridge(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
+pub(super) fn deliver_to_bridge(shard: &mut Shard, slot: Slot, delivery: &Delivery) {
     if shard.sessions.at(slot).is_some_and(|entry| entry.session.is_history()) {
         history::record(shard, slot, delivery);
     } else if queue_shares::is_shared_by_tenants(shard, slot) {

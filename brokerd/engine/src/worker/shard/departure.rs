@@ -195,6 +195,7 @@ impl Shard {
         }
         self.takeovers.end_departure(&client_id);
         self.arm_timer(slot);
+        self.recount_soon(slot);
         true
     }
 

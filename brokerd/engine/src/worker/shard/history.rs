@@ -97,6 +97,11 @@ impl<'a> LocalHistory<'a> {
         self.shard.sessions.at_mut(self.slot).map(|entry| &mut entry.session)
     }
 
+    /// `None` until the history has taken over its messages after a failover, because their times are unknown.
+    fn whole_session(&mut self) -> Option<&mut Session> {
+        self.session().filter(|session| session.is_counted())
+    }
+
     /// The monotonic clock together with the time that people see.
     pub(crate) fn clock(&self) -> Reading {
         Reading { now: self.shard.shared.now(), wall: wall_millis() }
@@ -211,7 +216,7 @@ impl<'a> LocalHistory<'a> {
             return None;
         }
         let (clock, complete_since, is_stored) = (self.clock(), self.complete_since()?, self.sid().is_some());
-        let session = self.session()?;
+        let session = self.whole_session()?;
         if is_stored {
             session.history().unload();
         }
@@ -258,14 +263,14 @@ impl<'a> LocalHistory<'a> {
 
     /// The sequence numbers of all messages whose [`recorded_time`] may lie between these times.
     pub(crate) fn seqs_between(&mut self, since: UnixMillis, until: UnixMillis) -> Option<Range<u64>> {
-        let (clock, queue) = (self.clock(), self.session()?.history());
+        let (clock, queue) = (self.clock(), self.whole_session()?.history());
         let [from, to] = [since.saturating_sub(CLOCK_TOLERANCE), until.saturating_add(CLOCK_TOLERANCE)];
         Some(queue.seq_at(clock.to_time(from))..queue.seq_at(clock.to_time(to)))
     }
 
     /// Some messages from one end of `seqs`, the oldest first.
     pub(crate) fn chunk(&mut self, seqs: &Range<u64>, from_newest: bool) -> Option<Vec<Recorded>> {
-        let queue = self.session()?.history();
+        let queue = self.whole_session()?.history();
         let (mut messages, mut chunk, mut bytes) = (queue.range(seqs), Vec::new(), 0);
         while chunk.len() < CHUNK_MESSAGES && bytes < CHUNK_BYTES {
             let Some((message, size)) = (if from_newest { messages.next_back() } else { messages.next() }) else {

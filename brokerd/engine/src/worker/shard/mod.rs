@@ -27,6 +27,7 @@ pub(crate) mod groups;
 pub(crate) mod handover;
 pub(crate) mod history;
 mod history_limits;
+pub(crate) mod history_replay;
 pub(crate) mod large_jobs;
 pub(crate) mod mapping;
 pub(crate) mod member_state;
@@ -56,6 +57,7 @@ pub(crate) mod restore;
 pub(crate) mod review;
 pub(crate) mod route;
 pub(crate) mod rules;
+pub(crate) mod segments;
 pub(crate) mod shared_store;
 pub(crate) mod sources;
 pub(crate) mod step;
@@ -111,6 +113,7 @@ use crate::worker::parts::queue_shares::QueueShares;
 use crate::worker::parts::queue_space::QueueSpace;
 use crate::worker::parts::refused_filters::RefusedFilters;
 use crate::worker::parts::rule_runner::RuleRunner;
+use crate::worker::parts::segments::Segments;
 use crate::worker::parts::sent_wills::SentWills;
 use crate::worker::parts::sources::Sources;
 use crate::worker::parts::takeover::Takeovers;
@@ -173,6 +176,7 @@ pub(crate) struct Shard {
     outbox: Outbox,
     uncommitted_rows: UncommittedRows,
     paging: Paging,
+    segments: Segments,
     queue_space: QueueSpace,
     presence: PresenceEvents,
     outbox_receipts: OutboxReceipts,
@@ -227,6 +231,7 @@ impl Shard {
             outbox: Outbox::new(shared.origin, worker),
             uncommitted_rows: UncommittedRows::new(shared.uncommitted_row_bytes.clone()),
             paging: Paging::default(),
+            segments: Segments::default(),
             queue_space: QueueSpace::default(),
             presence: PresenceEvents::new(shared.node.clone()),
             outbox_receipts: OutboxReceipts::default(),

@@ -90,7 +90,7 @@ impl Shard {
         }
         let entry = self.sessions.get(session).ok_or(Fetched::NotHere)?;
         let (messages, has_more) = match page.record_missing {
-            0 => entry.session.page(fetch.after, PAGE_MESSAGES, PAGE_BYTES),
+            0 => entry.session.own_page(fetch.after, PAGE_MESSAGES, PAGE_BYTES),
             _ => (Vec::new(), true),
         };
         let is_member = ended_members::may_have_jobs(self, slot);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use brokerd_base::metrics::Counter;
-use mqtt::session::{Moving, Recount};
+use mqtt::session::{Moving, Recount, Segment};
 use store::{Sid, Stored, Waiting};
 
 use crate::worker::journal::records;
@@ -21,6 +21,8 @@ pub(crate) struct PageRequest {
     pub(crate) last: u64,
     /// Whether the store has the messages up to `last` already.
     pub(crate) is_committed: bool,
+    /// Set if the messages are in this segment instead.
+    pub(crate) segment: Option<Segment>,
 }
 
 impl PageRequest {
@@ -31,10 +33,14 @@ impl PageRequest {
 }
 
 impl Shard {
-    /// A request for all messages from `first` on.
+    /// A request for the messages from `first` on, up to the beginning or the end of a segment.
     pub(super) fn page_request(&self, session: SessionHandle, first: u64) -> Option<PageRequest> {
         let entry = self.sessions.get(session)?;
-        Some(PageRequest { session, sid: entry.sid()?, first, last: entry.session.last_seq(), is_committed: false })
+        let (first, last, segment) = match entry.session.segments().find(|segment| segment.last >= first) {
+            Some(segment) if segment.first <= first => (segment.first, segment.last, Some(segment)),
+            next => (first, next.map_or(entry.session.last_seq(), |segment| segment.first - 1), None),
+        };
+        Some(PageRequest { session, sid: entry.sid()?, first, last, is_committed: false, segment })
     }
 
     /// The next read for a connected client. Its task ends with `None`.
@@ -44,8 +50,8 @@ impl Shard {
         let request = first.and_then(|first| self.page_request(session, first));
         let reader = self.paging.reader(session);
         reader.has_task = request.is_some();
-        request.map(|request| match request.first <= reader.committed {
-            true => PageRequest { last: reader.committed, is_committed: true, ..request },
+        request.map(|request| match request.segment.is_none() && request.first <= reader.committed {
+            true => PageRequest { last: reader.committed.min(request.last), is_committed: true, ..request },
             false => request,
         })
     }
@@ -57,6 +63,13 @@ impl Shard {
             self.begin_turn();
             self.paging.reader(session).committed = last;
             self.load_page(request, page);
+            self.refill_output(session.slot);
+        }
+    }
+
+    /// Like [`Self::deliver_page`], after the session has taken over a page of a segment.
+    pub(crate) fn deliver_taken_over(&mut self, session: SessionHandle) {
+        if self.sessions.get(session).is_some_and(|entry| entry.conn.is_some()) {
             self.refill_output(session.slot);
         }
     }
@@ -90,8 +103,7 @@ impl Shard {
 
     /// Has a queue read in the background, if a start has only estimated it, or if stored messages have expired.
     pub(crate) fn recount_soon(&mut self, slot: Slot) {
-        let is_due = self.sessions.at(slot).is_some_and(|entry| entry.session.next_recount(self.turn.now).is_some());
-        if let Some(session) = self.sessions.handle(slot).filter(|_| is_due)
+        if let Some(session) = self.sessions.handle(slot).filter(|session| self.next_recount(*session).is_some())
             && self.paging.add_recount(session)
         {
             self.shared.mailboxes.get(self.worker).spawn(Task::RecountQueues);
@@ -99,7 +111,9 @@ impl Shard {
     }
 
     pub(crate) fn next_recount(&self, session: SessionHandle) -> Option<PageRequest> {
-        self.recount_request(session, self.sessions.get(session)?.session.next_recount(self.turn.now)?)
+        let entry = self.sessions.get(session)?;
+        let may_go_on = |next: &Recount| !matches!(next, Recount::Segment(_)) || !entry.is_moving();
+        self.recount_request(session, entry.session.next_recount(self.turn.now).filter(may_go_on)?)
     }
 
     /// The read that must precede a listing of the client's messages after this number.
@@ -108,12 +122,18 @@ impl Shard {
         self.recount_request(entry.handle(slot), entry.session.uncounted_after(after)?)
     }
 
+    /// Like [`Self::recount_before_listing`] for a move, which leaves the segments where they are.
+    pub(crate) fn recount_before_moving(&self, client_id: &str, after: u64) -> Option<PageRequest> {
+        let (slot, entry) = self.sessions.find_entry(client_id)?;
+        self.recount_request(entry.handle(slot), entry.session.own_uncounted_after(after)?)
+    }
+
     fn recount_request(&self, session: SessionHandle, recount: Recount) -> Option<PageRequest> {
         match recount {
             Recount::Uncounted(first, last) => {
                 Some(PageRequest { last, is_committed: true, ..self.page_request(session, first)? })
             }
-            Recount::Expired(first) => self.page_request(session, first),
+            Recount::Expired(first) | Recount::Segment(first) => self.page_request(session, first),
         }
     }
 

@@ -204,7 +204,9 @@ pub(super) fn count(shard: &mut Shard, slot: Slot) {
     entry.session.assume_waiting_since(now);
     let (session, (.., messages, bytes)) = (&entry.session, entry.session.depths());
     let waited = session.waiting_since().map_or(0, |since| now.since(since));
-    let large = (messages >= DEFAULT_QUEUE_DEPTH || bytes >= DEFAULT_QUEUE_BYTES / 8).then(|| {
+    // The session that reads a segment reports its messages.
+    let is_large = messages >= DEFAULT_QUEUE_DEPTH || bytes >= DEFAULT_QUEUE_BYTES / 8;
+    let large = (is_large && store::segment_id(session.client_id()).is_none()).then(|| {
         let queue = LargeQueue {
             client_id: session.client_id().clone(),
             messages: messages as u64,

@@ -92,7 +92,8 @@ impl Shard {
             return None; // after an import, the client may already have a new session
         }
         let (was_connected, detached_at) = (record.detached_at.is_none(), record.detached_at.unwrap_or(clock.wall));
-        let (has_will, has_messages) = (record.will.is_some(), !head.queue.is_empty());
+        let (has_will, has_messages) =
+            (record.will.is_some(), !head.queue.is_empty() || !record.details.segments.is_empty());
         let unsent_jobs = records::unsent_jobs(&record, &head.queue);
         let (identity, mut kept, mut details) = records::from_record(record, clock);
         // An MQTT 3 client cannot choose its expiry. A session that was stored with a shorter default gets today's, unless
@@ -148,6 +149,10 @@ impl Shard {
     ) -> (Slot, u64) {
         // A crash may lie several restarts or moves back, and no record shows it.
         session.skip_packet_ids(platform::random() as u16);
+        details.segments.iter().for_each(|segment| session.insert_segment(*segment));
+        if store::segment_id(session.client_id()).is_some() {
+            self.shared.holds_segments.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
         session.restore_unsent(&details.unsent_jobs);
         session.mark_archived(&details.archived_ids);
         session.restore_digests(&details.digests);
@@ -176,6 +181,7 @@ impl Shard {
             entry.replays = RetainedReplays::restore(details.retained_cursors);
             self.members.former.set(entry.handle(slot), details.former_groups);
             self.members.unsent.set(entry.handle(slot), details.unsent_jobs);
+            self.segments.add(entry.handle(slot), entry.session.segments());
         }
         self.sessions.set_sid(slot, sid);
         if let Some(entry) = self.sessions.at(slot) {

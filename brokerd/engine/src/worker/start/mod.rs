@@ -36,7 +36,7 @@ use crate::worker::shard::{Shard, clean_wills, sources};
 use crate::worker::shared::Shared;
 use crate::worker::transfer::batch::{source, target};
 use crate::worker::transfer::{
-    catch_up, evacuate, paging, queue_tenants, relay, resume, serve, shared_store, stored_jobs, unclaimed,
+    catch_up, evacuate, paging, queue_tenants, relay, resume, segments, serve, shared_store, stored_jobs, unclaimed,
     unstored_jobs,
 };
 use crate::worker::workers::Workers;
@@ -105,6 +105,7 @@ impl Workers {
             has_saved_jobs: self.has_saved_jobs.clone(),
             queued_wills: self.queued_wills.clone(),
             superseded: self.superseded.clone(),
+            holds_segments: self.holds_segments.clone(),
             last_deletions: self.last_deletions.clone(),
             unconfirmed_wills: self.unconfirmed_wills.clone(),
             connected: self.connected.clone(),
@@ -353,6 +354,7 @@ fn spawn_task(shard: ShardHandle, task: Task) {
         Task::ReadLog(node) => spawn_local(catch_up::read_log_of(shard, node)),
         Task::LoadMembers(members) => spawn_local(resume::load_group_member_queues(shard, members)),
         Task::LoadPages(session) => spawn_local(paging::load_pages(shard, session)),
+        Task::ReadSegment(read, done) => spawn_with_reply(segments::serve(shard, read), done),
         Task::RecountQueues => spawn_local(paging::recount_queues(shard)),
         Task::CountBeyond(client_id, after, done) => {
             spawn_with_reply(paging::count_beyond(shard, client_id, after), done)

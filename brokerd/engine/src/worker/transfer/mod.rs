@@ -15,6 +15,7 @@ pub(crate) mod relay;
 pub(crate) mod replicated;
 pub(crate) mod resume;
 pub(crate) mod retry_late;
+pub(crate) mod segments;
 pub(crate) mod serve;
 pub(crate) mod shared_store;
 pub(crate) mod stored_jobs;

@@ -38,7 +38,10 @@ pub(crate) async fn await_submitted(shard: &ShardHandle) {
 }
 
 /// Returns the last number that needs no further read.
-async fn load_page(shard: &ShardHandle, store: &Store, request: PageRequest) -> Result<u64, StoreError> {
+pub(super) async fn load_page(shard: &ShardHandle, store: &Store, request: PageRequest) -> Result<u64, StoreError> {
+    if let Some(segment) = request.segment {
+        return Ok(paging::take_over(shard, request, segment).await?.map_or(request.first - 1, |seqs| *seqs.end()));
+    }
     let page = paging::fetch(shard, store, request).await?;
     Ok(shard.borrow_mut().load_page(request, page))
 }

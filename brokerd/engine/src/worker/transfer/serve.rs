@@ -11,17 +11,33 @@ use tokio::sync::oneshot;
 use crate::worker::handle::ShardHandle;
 use crate::worker::journal::records;
 use crate::worker::mailbox::command::Task;
+use crate::worker::shard::Shard;
 use crate::worker::shard::pages::{DraftPage, PAGE_BYTES, PAGE_MESSAGES};
-use crate::worker::transfer::{paging, resume};
+use crate::worker::shard::segments::{Split, begin_split, end_split};
+use crate::worker::transfer::{paging, resume, segments};
 use crate::worker::workers::Workers;
 
 pub(crate) async fn serve_page(shard: ShardHandle, fetch: Fetch) -> Fetched {
-    if fetch.after != Fetch::NO_MESSAGE
-        && !paging::count_beyond(shard.clone(), fetch.client_id.clone(), fetch.after).await
-    {
+    let next_count = |shard: &Shard| shard.recount_before_moving(&fetch.client_id, fetch.after);
+    if fetch.after != Fetch::NO_MESSAGE && !paging::recount_all(&shard, next_count).await {
         return Fetched::Busy;
     }
-    let draft = shard.borrow_mut().draft_page(&fetch);
+    let mut draft = shard.borrow_mut().draft_page(&fetch);
+    let split = if draft.is_ok() { begin_split(&mut shard.borrow_mut(), &fetch) } else { Split::None };
+    let store = shard.borrow().shared().store.clone();
+    match (split, store) {
+        (Split::Busy, _) => return Fetched::Busy,
+        (Split::Now(session), Some(store)) => {
+            segments::split(&shard, &store, session, fetch.epoch).await;
+            // The other node must not get a record that refers to a segment which a failover would undo.
+            while !await_commit(&shard).await && shard.borrow().sessions().get(session).is_some() {
+                tokio::time::sleep(super::replicated::RETRY_DELAY).await;
+            }
+            end_split(&mut shard.borrow_mut(), session);
+            draft = shard.borrow_mut().draft_page(&fetch);
+        }
+        _ => {}
+    }
     match draft {
         Ok(draft) if draft.needs_commit && !await_commit(&shard).await => Fetched::Busy,
         // For a head request, the offset refers to the record, so messages start at 0.
@@ -107,7 +123,7 @@ async fn fill_page(shard: &ShardHandle, client_id: &str, mut draft: DraftPage, o
 }
 
 /// Reads missing message bodies from the store. Bodies that the store lacks were damaged.
-async fn read_bodies(shard: &ShardHandle, draft: &mut DraftPage) -> Result<(), StoreError> {
+pub(super) async fn read_bodies(shard: &ShardHandle, draft: &mut DraftPage) -> Result<(), StoreError> {
     let lacks = |(message, body): &&Moving| body.is_none() && !matches!(message.stage, Stage::Released(_));
     let Some(first) = draft.messages.iter().find(lacks).map(|(message, _)| message.seq) else { return Ok(()) };
     let store = shard.borrow().shared().store.clone();

@@ -16,7 +16,7 @@ use crate::backend::{Delayed, Page, SessionHead, Stored};
 use crate::embedded::drive::DiskEngine;
 use crate::embedded::engine::Engine;
 use crate::embedded::index::MemIndex;
-use crate::embedded::keys::{self, COMMITS, COMPLETE, MOVED_COMMITS, MOVED_MESSAGES, Table};
+use crate::embedded::keys::{self, COMMITS, COMPLETE, HAS_SEGMENTS, MOVED_COMMITS, MOVED_MESSAGES, Table};
 use crate::embedded::unfinished::Listing;
 use crate::embedded::{DISK_CAPS, DiskSettings, Embedded};
 use crate::error::StoreError;
@@ -52,8 +52,14 @@ pub trait ReplicaStore: std::fmt::Debug + Send + Sync {
     }
     /// Refuses all further chunks. Returns the last clock offset (`ahead`).
     fn seal(&self) -> Result<i64, StoreError>;
-    /// Sessions after `after`, with their queues.
+    /// Sessions after `after`, with the beginnings of their queues.
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError>;
+    /// Moves the [`SessionHead::tail`] into the list of the session's queue.
+    fn list_tail(&self, head: &mut SessionHead) -> Result<(), StoreError>;
+    /// Records durably that sessions refer to messages in this replica.
+    fn keep_segments(&self) -> Result<(), StoreError>;
+    /// Whether [`Self::keep_segments`] was called, also by an earlier process.
+    fn has_segments(&self) -> Result<bool, StoreError>;
     /// The subscriptions of `limit` sessions after `after`. The cost does not depend on the queue lengths.
     fn subscriptions(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
         let Page { items, next } = self.sessions(after, limit)?;
@@ -256,12 +262,35 @@ impl<E: Engine> ReplicaStore for Replica<E> {
     }
 
     fn sessions(&self, after: Option<Sid>, limit: usize) -> Result<Page<SessionHead, Sid>, StoreError> {
-        let mut page = self.store.session_page(after, limit, Some(Listing::WHOLE))?;
+        let listing = if self.moved().is_some() { Listing::WHOLE } else { Listing::for_import(limit) };
+        let mut page = self.store.session_page(after, limit, Some(listing))?;
         let moved = self.last_moved_entry();
         for SessionHead { sid, queue, .. } in page.items.iter_mut().take_while(|head| head.sid <= moved.0) {
             queue.retain(|waiting| (*sid, waiting.seq) > moved);
         }
         Ok(page)
+    }
+
+    fn list_tail(&self, head: &mut SessionHead) -> Result<(), StoreError> {
+        let Some(tail) = head.tail.take() else { return Ok(()) };
+        let mut after = tail.start().saturating_sub(1);
+        while after < *tail.end() {
+            let page = self.store.list_page(head.sid, after, usize::MAX)?;
+            after = page.last().map_or(u64::MAX, |last| last.seq);
+            head.queue.extend(page);
+        }
+        Ok(())
+    }
+
+    fn keep_segments(&self) -> Result<(), StoreError> {
+        let (engine, _writing) = (&self.store.engine, self.stream.lock());
+        let mut batch = engine.batch();
+        engine.put(&mut batch, Table::Sessions, &[HAS_SEGMENTS], &[]);
+        engine.commit(batch, true)
+    }
+
+    fn has_segments(&self) -> Result<bool, StoreError> {
+        Ok(self.store.engine.get(Table::Sessions, &[HAS_SEGMENTS])?.is_some())
     }
 
     fn subscriptions(&self, after: Option<Sid>, limit: usize) -> Result<Page<Granted, Sid>, StoreError> {
