@@ -85,6 +85,8 @@ pub(crate) struct Process {
     step: Millis,
 }
 
+type Segments = (Vec<u64>, Vec<(Arc<str>, u64)>);
+
 #[derive(Default)]
 struct ProcessControl {
     terminate: CancellationToken,
@@ -96,6 +98,8 @@ struct ProcessControl {
     unwritten: Cell<u64>,
     /// The history at the last check, if it was on this node.
     history: RefCell<Option<history::Recorded>>,
+    /// At the last check: the segments that the node holds, and the clients that refer to any.
+    segments: RefCell<Segments>,
     exit: RefCell<Option<Result<(), String>>>,
 }
 
@@ -182,6 +186,10 @@ impl Process {
         self.control.history.borrow().clone()
     }
 
+    pub(crate) fn segments(&self) -> Segments {
+        self.control.segments.borrow().clone()
+    }
+
     /// Runs a task on the machine of this process, until the process ends.
     pub(crate) fn spawn(&mut self, task: impl Future<Output = ()> + 'static) {
         self.tasks.spawn_local(task);
@@ -226,6 +234,7 @@ async fn serve(setup: Setup, control: &ProcessControl) -> Result<(), String> {
     let answer_checks = async {
         loop {
             control.check.notified().await;
+            control.segments.replace(broker.workers().segments().await);
             control.health.replace(Some(health(&broker, config, control).await));
             control.history.replace(history::read(&broker).await);
         }

@@ -334,9 +334,7 @@ async fn start_tasks(
     }
     tasks.spawn(boxed(rules.clone().run_sync(upkeep.clone())));
     tasks.spawn(boxed(stored_config::run_sync(base.stored_settings.clone(), core.cluster.clone(), upkeep.clone())));
-    if core.handoff.is_some() {
-        tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(base.workers.clone().trim_segments())));
-    }
+    tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(base.workers.clone().trim_segments())));
     let set_aside = this_node.watch_set_aside(base.data.path(), base.alarms.clone());
     tasks.spawn(upkeep.clone().run_until_cancelled_owned(boxed(set_aside)));
     let handover = core.member.as_ref().map(|member| member.handover.clone());

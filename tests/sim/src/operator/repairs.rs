@@ -99,8 +99,24 @@ impl Operator {
         self.import(nodes[0], &archive)
     }
 
-    /// The nodes with each session, and those with its replica.
-    fn copies(&mut self, node: usize) -> Result<BTreeMap<Receiver, Vec<String>>, String> {
+    /// The nodes that hold backlogs which sessions have left behind.
+    fn backlog_holders(&self) -> Vec<(Receiver, String)> {
+        let nodes = self.world.nodes.iter().enumerate();
+        let segments: Vec<_> = nodes.filter_map(|(at, node)| Some((at, node.process.as_ref()?.segments()))).collect();
+        let is_its = |receiver: &Receiver, id: &str| match receiver {
+            Receiver::Device(tenant, client_id) => id == format!("@{tenant}:{client_id}"),
+            _ => id.starts_with("$bridge/"),
+        };
+        let holder = |(client_id, id): &(std::sync::Arc<str>, u64)| {
+            let receiver = DEVICES.into_iter().chain([Receiver::Bridge]).find(|it| is_its(it, client_id))?;
+            let (node, _) = segments.iter().find(|(_, (held, _))| held.contains(id))?;
+            Some((receiver, self.name(*node)))
+        };
+        segments.iter().flat_map(|(_, (_, readers))| readers).filter_map(holder).collect()
+    }
+
+    /// The node and the replica node of each session, and of each backlog.
+    fn copies(&mut self, node: usize) -> Result<Vec<(Receiver, Vec<String>)>, String> {
         let mut owners = BTreeMap::new();
         let sessions = self.query(node, "sessions list")?;
         for device in DEVICES {
@@ -119,7 +135,11 @@ impl Operator {
             let replica = row.and_then(|row| row["replica"].as_str()).filter(|name| !name.is_empty());
             replica.map(str::to_owned).into_iter().chain([owner]).collect()
         };
-        Ok(owners.into_iter().map(|(receiver, owner)| (receiver, with_replica(owner))).collect())
+        Ok(owners
+            .into_iter()
+            .chain(self.backlog_holders())
+            .map(|(receiver, owner)| (receiver, with_replica(owner)))
+            .collect())
     }
 
     /// Cuts the power, and excuses the sessions whose only copies are on these nodes.

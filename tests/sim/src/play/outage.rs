@@ -98,7 +98,8 @@ pub(super) fn endure(play: &mut StoryRunner, fault: Fault, time: Millis) {
 fn check_service(play: &mut StoryRunner, affected: usize) {
     let world = &mut play.world;
     let nodes = world.nodes.len();
-    (0..nodes).for_each(|node| world.with_process(node, Process::request_health));
+    // A node that serves alone has nobody to give a replica to.
+    (0..nodes).for_each(|node| world.with_process(node, |process| process.request_health_with(nodes - affected > 1)));
     world.run_for(100);
     let is_healthy =
         |node: &usize| matches!(world.nodes[*node].process.as_ref().and_then(Process::health), Some(Ok(_)));

@@ -99,6 +99,12 @@ impl Workers {
         None
     }
 
+    /// The segments on this node, and those that each of its sessions refers to. A simulation needs them to tell which
+    /// messages it destroys with a disk.
+    pub async fn segments(&self) -> (Vec<u64>, Vec<(Arc<str>, u64)>) {
+        (self.call_all(segments::held).await.concat(), self.call_all(segments::readers).await.concat())
+    }
+
     /// How many messages of long queues, bridges and histories a drain has yet to give to other nodes.
     pub async fn count_unmoved_messages(&self) -> u64 {
         self.call_all(segments::count_unmoved).await.into_iter().sum()

@@ -122,10 +122,25 @@ impl Workers {
         };
         let (place, in_memory) = self.with_session(client_id, read).await??;
         let Some((sid, store)) = place else { return Some(in_memory) };
-        if after == 0 && !(self.commit().await && store.flush().await.is_ok()) {
-            return None;
-        }
-        let mut page = store.fetch(sid, after, PAGE_MESSAGES, PAGE_BYTES).await.ok()?;
+        let (mut after, mut is_uncommitted) = (after, after == 0);
+        let mut page = loop {
+            let next_segment = move |entry: &Entry, _: &_| entry.session.segments().find(|it| it.last > after);
+            let mut end = self.with_entry(client_id, next_segment).await?.map(|segment| segment.first);
+            if end.is_some() {
+                self.count_beyond(client_id, after).await.then_some(())?;
+                end = self.with_entry(client_id, next_segment).await?.map(|segment| segment.first);
+                is_uncommitted = true;
+            }
+            if is_uncommitted && !(self.commit().await && store.flush().await.is_ok()) {
+                return None;
+            }
+            let mut page = store.fetch(sid, after, PAGE_MESSAGES, PAGE_BYTES).await.ok()?;
+            page.retain(|stored| end.is_none_or(|end| stored.seq < end));
+            match end.filter(|_| page.is_empty()) {
+                Some(end) => after = end - 1,
+                None => break page,
+            }
+        };
         // The caller may remove these messages by their numbers.
         if let Some(last) = page.last() {
             self.count_beyond(client_id, last.seq.saturating_sub(1)).await.then_some(())?;

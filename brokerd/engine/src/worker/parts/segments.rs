@@ -18,7 +18,6 @@ const LINGER: u64 = 3000;
 
 #[derive(Default)]
 pub(crate) struct Segments {
-    /// A vector would do, but a failover adds many sessions at once.
     readers: platform::hash::HashMap<SessionHandle, Reader>,
     /// The references that have ended: the first needed number, and until when to report it.
     lingering: BTreeMap<u64, (u64, Time)>,
@@ -55,6 +54,10 @@ impl Segments {
 
     pub(crate) fn reader(&mut self, session: SessionHandle) -> Option<&mut Reader> {
         self.readers.get_mut(&session)
+    }
+
+    pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionHandle> {
+        self.readers.keys().copied()
     }
 
     /// The first number that is needed of each segment. `current` returns the segments of a session, if it exists.

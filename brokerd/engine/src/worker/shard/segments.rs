@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use brokerd_access::auth::{Identity, Principal};
 use brokerd_base::metrics::Counter;
@@ -153,11 +154,18 @@ pub(crate) fn unload(shard: &mut Shard, session: SessionHandle, seqs: &RangeIncl
     }
 }
 
+/// Segments outlive the replicas of their cluster, if an operator turns these off.
+fn knows_all_stores(shard: &Shard) -> bool {
+    let service = shard.turn.service;
+    service == Service::Serving || service == Service::Unreplicated && shard.shared.forward.away().is_empty()
+}
+
 /// Records that all members deny having a segment. Returns whether the session must go on without its messages.
 pub(crate) fn is_lost(shard: &mut Shard, session: SessionHandle, segment: Segment) -> bool {
     shard.begin_turn();
+    let is_proof = knows_all_stores(shard);
     let Some(reader) = shard.segments.reader(session) else { return false };
-    if shard.turn.service != Service::Serving {
+    if !is_proof {
         reader.missing_since = None;
         return false;
     }
@@ -175,7 +183,7 @@ pub(crate) fn is_lost(shard: &mut Shard, session: SessionHandle, segment: Segmen
 /// The first number that this worker's sessions need of each segment. `None` while sessions may be on their way to it.
 pub(crate) fn references(shard: &mut Shard) -> Option<BTreeMap<u64, u64>> {
     shard.begin_turn();
-    if shard.turn.service != Service::Serving || shard.wakeup.is_importing || !shard.wakeup.timers_started {
+    if !knows_all_stores(shard) || shard.wakeup.is_importing || !shard.wakeup.timers_started {
         return None;
     }
     let current = |session| shard.sessions.get(session).map(|it| it.session.segments().collect()).unwrap_or_default();
@@ -185,6 +193,12 @@ pub(crate) fn references(shard: &mut Shard) -> Option<BTreeMap<u64, u64>> {
 /// The segments that this worker holds.
 pub(crate) fn held(shard: &mut Shard) -> Vec<u64> {
     shard.sessions.bridges().filter_map(|entry| segment_id(entry.session.client_id())).collect()
+}
+
+/// The client id and the segment of each reference.
+pub(crate) fn readers(shard: &mut Shard) -> Vec<(Arc<str>, u64)> {
+    let sessions = shard.segments.sessions().filter_map(|session| Some(&shard.sessions.get(session)?.session));
+    sessions.flat_map(|session| session.segments().map(|segment| (session.client_id().clone(), segment.id))).collect()
 }
 
 /// Removes some messages before `first`, or the whole segment without that. Returns whether more are left to remove.
