@@ -90,3 +90,8 @@ pub(crate) enum Format {
     Table,
     Json,
 }
+
+/// The text goes to the node, whose clock decides what `1h` means.
+pub(crate) fn moment(text: &str) -> Result<String, &'static str> {
+    proto::time::parse_moment(text, 0).map(|_| text.to_owned())
+}

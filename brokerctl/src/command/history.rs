@@ -13,7 +13,7 @@ use proto::time::{parse_moment, parse_period_end};
 use self::rows::Rows;
 use super::tenants::hints::print_id_hint;
 use crate::api::Api;
-use crate::args::topic_filter;
+use crate::args::{moment, topic_filter};
 use crate::failure::Failure;
 use crate::output::paragraph;
 use crate::session::CommandContext;
@@ -61,11 +61,6 @@ pub(crate) struct History {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     Replay(replay::Replay),
-}
-
-/// The text goes to the node, whose clock decides what `1h` means.
-fn moment(text: &str) -> Result<String, &'static str> {
-    parse_moment(text, 0).map(|_| text.to_owned())
 }
 
 pub(super) async fn list_histories(session: &mut CommandContext<'_>) -> Result<(), Failure> {

@@ -154,6 +154,18 @@ async fn stopping_holder_hands_the_backlog_over() {
 }
 
 #[tokio::test]
+async fn backlog_can_be_listed_and_purged_from_its_new_node() {
+    let cluster = cluster_with_backlog().await;
+    resume(&cluster.nodes[1]).await.abort();
+    let ctl = cluster.nodes[2].ctl();
+    let listed = ctl.table(&["clients", "queue", "consumer", "--limit", "0", "-o", "csv"]).await;
+    assert_eq!(listed.stdout.lines().count(), BACKLOG as usize + 1, "{}", listed.stderr);
+    ctl.run(&["clients", "purge", "consumer"]).await.ok();
+    resume(&cluster.nodes[2]).await.expect_silence().await;
+    wait_for_queued_bytes(&cluster.nodes[0], |bytes| bytes == 0).await;
+}
+
+#[tokio::test]
 async fn backlog_ends_with_its_session() {
     let cluster = cluster_with_backlog().await;
     resume(&cluster.nodes[1]).await.abort();

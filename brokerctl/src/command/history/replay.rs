@@ -6,9 +6,8 @@ use proto::admin::query_request::Question;
 use proto::admin::{QueryHistoryGap, QueryReplay, QueryReplayed};
 use serde_json::json;
 
-use super::moment;
 use crate::api::Api;
-use crate::args::topic_filter;
+use crate::args::{moment, topic_filter};
 use crate::failure::Failure;
 use crate::session::CommandContext;
 use crate::time::rfc3339;
@@ -22,8 +21,8 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// subscriptions match, as fast as it takes them. Nobody else gets any. Ctrl-C stops the replay.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  brokerctl history replay 'orders/#' --since 2h --until 1h --to billing --dry-run
-  brokerctl history replay 'orders/#' --since 2030-01-31T18:00Z --to '$bridge/shop'
+  brokerctl history replay 'orders/#' --since 2h --to billing --dry-run
+  brokerctl history replay 'orders/#' --since 2h --until 1h --to '$bridge/shop'
   brokerctl history replay 'jobs/#' --since 10m --to '$share/pool/jobs/#'")]
 pub(super) struct Replay {
     /// The topics to send, such as 'orders/#'

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mqtt::session::{Listed, MessageMeta, Stage};
+use mqtt::session::{Listed, MessageMeta, Recount, Stage};
 use mqtt::{Message, Qos};
 
 use crate::worker::journal::records;
@@ -153,7 +153,12 @@ impl Workers {
         let (worker, client_id) = (self.mailboxes.worker_of(client_id), Arc::<str>::from(client_id));
         let (mut purged, mut left) = (Purged::default(), usize::MAX);
         while left > 0 {
-            if !self.count_beyond(&client_id, 0).await {
+            // A segment is dropped unread, so that a purge also helps if no node has it.
+            let begins_with_segment =
+                |entry: &Entry, _: &_| matches!(entry.session.uncounted_after(0), Some(Recount::Segment(_)));
+            if self.with_entry(&client_id, begins_with_segment).await != Some(true)
+                && !self.count_beyond(&client_id, 0).await
+            {
                 return Err(QueueError::Store);
             }
             let client_id = client_id.clone();

@@ -27,7 +27,9 @@ const REPLICA_SESSION_FILES: u8 = 8;
 impl Disk {
     pub(in crate::embedded) fn open_replica(settings: &DiskSettings) -> Result<Self, StoreError> {
         let room = Arc::new(DiskSpace::new(settings.directory.clone(), settings.reserve));
-        Self::open_with(settings, room, false, replica_options, None)
+        // A replica is read only after a failure, and then from front to back.
+        let settings = DiskSettings { cache: settings.cache / 4, ..settings.clone() };
+        Self::open_with(&settings, room, false, replica_options, None)
     }
 
     #[cfg(test)]
