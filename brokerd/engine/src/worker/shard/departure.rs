@@ -415,7 +415,10 @@ fn is_mergeable(shard: &Shard, slot: Slot) -> bool {
 
 /// The jobs go to the members of their groups, and the other messages to the later session.
 fn end_unrequested(shard: &mut Shard, slot: Slot) {
-    if is_mergeable(shard, slot) && !ended_members::has_unread_jobs(shard, slot) {
+    // A segment gets no new messages, so its later copy has all that are still needed.
+    if store::segment_id(&shard.sessions.client_id(slot)).is_some() {
+        shard.drop_moved(slot);
+    } else if is_mergeable(shard, slot) && !ended_members::has_unread_jobs(shard, slot) {
         let jobs = ended_members::take_jobs(shard, slot);
         if !superseded::set_aside(shard, slot) {
             drop_unmerged(shard, slot);

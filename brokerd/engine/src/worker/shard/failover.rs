@@ -92,6 +92,7 @@ impl Shard {
             self.disconnect(slot, ReasonCode::SessionTakenOver);
         }
         let Some(Candidate { client_id, queued, .. }) = self.sessions.get(session).map(to_candidate) else { return };
+        let counts_loss = counts_loss && store::segment_id(&client_id).is_none(); // a segment gets no new messages
         if counts_loss && superseded::set_aside(self, slot) {
             return;
         }
