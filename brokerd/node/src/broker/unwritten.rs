@@ -59,7 +59,8 @@ fn lacks_space(store: &Store) -> bool {
 /// Lets a failed store notice space that was just freed. Its peers repeat what it writes after its last answer to them.
 pub(super) async fn await_recovery(store: &Store) {
     let recovered = async {
-        while lacks_space(store) {
+        // It has space again some time before it repeats its commit.
+        while matches!(store.state(), State::Down(_)) && !store.caps().is_shared {
             sleep(POLL_INTERVAL).await;
         }
     };
